@@ -17,7 +17,7 @@ use tracing::{error, warn};
 
 use crate::blocking;
 use crate::counters::ReplicaCounters;
-use crate::disk::failure::{is_of_disk, of_disk};
+use crate::disk::failure::{disk_failure, is_disk_error};
 use crate::entry::{Entry, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::log::LogReader;
 use crate::machine::{FrozenState, StateMachine};
@@ -26,9 +26,12 @@ use crate::membership_version::{Generation, MembershipVersion};
 use crate::settings::NodeId;
 use crate::snapshot::{Head, SnapshotFile, Snapshots};
 
-/// First and longest pause after a snapshot found no space. The pause doubles with every attempt,
-/// because repeated partial writes would keep the disk busy for nothing.
-const SNAPSHOT_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// First pause after a snapshot found no space. The pause doubles with every attempt, because
+/// repeated partial writes would keep the disk busy for nothing.
+const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// Longest pause after a snapshot found no space.
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Handle of openraft, which drives an [`Applier`].
 pub(crate) type OpenRaft = openraft::Raft<TypeConfig, Applier>;
@@ -106,10 +109,9 @@ impl Progress {
             .nodes()
             .map(|(id, record)| (*id, record.clone()))
             .collect();
-        let (generation, index) = (
-            Generation::of(history, membership),
-            membership.log_id().index().unwrap_or(0),
-        );
+        let generation = Generation::of(history, membership);
+        let index = membership.log_id().index().unwrap_or(0);
+
         self.membership.send_replace(AppliedMembership {
             history: history.clone(),
             members,
@@ -137,6 +139,7 @@ impl Progress {
         if self.index() >= index {
             return;
         }
+
         let mut applied = self.watch();
         // `self` owns the sender, so the wait can't fail.
         let waited = applied.wait_for(|_| self.index() >= index).await;
@@ -191,7 +194,7 @@ impl Applier {
         }
     }
 
-    pub(crate) fn marking(self, log: LogReader) -> Applier {
+    pub(crate) fn with_log(self, log: LogReader) -> Applier {
         Applier {
             log: Some(log),
             ..self
@@ -211,6 +214,7 @@ impl Applier {
         if self.checks_order && id.index != self.applied.next_index() {
             return Err(self.out_of_order("an entry", Some(id)));
         }
+
         match entry.payload {
             EntryPayload::Normal(data) => self.machine.apply(id.index, &data.0, reply)?,
             EntryPayload::Blank => self.machine.applied(id.index),
@@ -222,13 +226,13 @@ impl Applier {
                 self.machine.applied(id.index);
             }
         }
-        if let Some(log) = self
-            .log
-            .as_ref()
-            .filter(|_| self.machine.needs_commit_mark())
+
+        if let Some(log) = &self.log
+            && self.machine.needs_commit_mark()
         {
             log.write_commit_mark();
         }
+
         self.applied = Some(id);
         self.progress.index.store(id.index, Ordering::Release);
         Ok(())
@@ -238,11 +242,15 @@ impl Applier {
     /// milliseconds, so this thread first hands over its other tasks. One of its duties may be to
     /// wait for I/O on behalf of all threads.
     fn apply_safely(&mut self, entry: Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
-        let large = matches!(&entry.payload, EntryPayload::Normal(data) if data.0.len() > LARGE_ENTRY_BYTES);
+        let large = match &entry.payload {
+            EntryPayload::Normal(data) => data.0.len() > LARGE_ENTRY_BYTES,
+            EntryPayload::Blank | EntryPayload::Membership(_) => false,
+        };
         let may_block = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let apply = || {
             catch_unwind(AssertUnwindSafe(|| self.apply_one(entry, reply))).map_err(|_| panicked())
         };
+
         if large && may_block {
             tokio::task::block_in_place(apply)?
         } else {
@@ -252,12 +260,13 @@ impl Applier {
 
     /// Prepares a snapshot of the current state; `None` if the machine panicked.
     fn freeze(&self) -> Option<Builder> {
-        let frozen = catch_unwind(AssertUnwindSafe(|| self.machine.freeze()));
-        // openraft only learns that there is no builder. So the owner learns directly that the
-        // replica must end.
-        let frozen = frozen
-            .inspect_err(|_| self.counters.log.fail(&panicked()))
-            .ok()?;
+        let Ok(frozen) = catch_unwind(AssertUnwindSafe(|| self.machine.freeze())) else {
+            // openraft only learns that there is no builder. So the owner learns directly that the
+            // replica must end.
+            self.counters.log.fail(&panicked());
+            return None;
+        };
+
         Some(Builder {
             head: Head {
                 cluster: self.cluster.clone(),
@@ -298,8 +307,8 @@ pub(crate) fn snapshot_error(
     snapshots: &Snapshots,
     error: io::Error,
 ) -> io::Error {
-    if is_of_disk(&error) {
-        let error = of_disk(&snapshots.dir, &error);
+    if is_disk_error(&error) {
+        let error = disk_failure(&snapshots.dir, &error);
         error!(%error, "a snapshot can't be written; this node must end");
         counters.log.fail(&error);
     }
@@ -330,6 +339,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 tokio::task::yield_now().await;
                 turn = Instant::now();
             }
+
             match responder {
                 None => self.apply_safely(entry, None)?,
                 Some(responder) => {
@@ -339,6 +349,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 }
             }
         }
+
         self.progress.applied.send_replace(self.applied);
         Ok(())
     }
@@ -360,7 +371,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
         if meta.last_log_id.index() < self.applied.index() {
             return Err(self.out_of_order("a snapshot", meta.last_log_id));
         }
-        let (machine, snapshots) = (self.machine.clone(), self.snapshots.clone());
+
+        let machine = self.machine.clone();
+        let snapshots = self.snapshots.clone();
         let installed = blocking::run(move || {
             // The file must be durable before the state changes, because openraft purges the log
             // afterwards.
@@ -373,6 +386,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             .await
             .map_err(io::Error::other)?
             .map_err(|e| self.fail(e))?;
+
         self.counters
             .snapshot_bytes
             .store(installed.len()?, Ordering::Relaxed);
@@ -381,6 +395,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.history = installed.head.history.clone();
         self.progress
             .record_membership(&self.history, &self.membership);
+
         self.progress
             .index
             .store(meta.last_log_id.map_or(0, |id| id.index), Ordering::Release);
@@ -415,36 +430,38 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             .take();
         let mut frozen =
             frozen.ok_or_else(|| io::Error::other("a frozen state is written once"))?;
+
         // Waits until there is space for a snapshot as large as the last one and a quarter more, so
         // that a snapshot that is begun can be finished.
         let bytes = self
             .snapshots
             .current()
             .map_or(Ok(0), |current| current.len())?;
-        let mut pause = SNAPSHOT_PAUSE.0;
+
+        let mut pause = SNAPSHOT_PAUSE_MIN;
         let (file, began) = loop {
             if !self.snapshots.space.wait_for_room(bytes + bytes / 4).await {
                 return Err(io::Error::other("the replica stops"));
             }
+
             let began = Instant::now();
-            let (head, snapshots) = (self.head.clone(), self.snapshots.clone());
-            let written = blocking::run(move || (snapshots.write(head, &*frozen), frozen));
-            let written = written.await.map_err(io::Error::other)?;
-            frozen = written.1;
-            match written.0 {
+            let head = self.head.clone();
+            let snapshots = self.snapshots.clone();
+            let writing = blocking::run(move || (snapshots.write(head, &*frozen), frozen));
+            let (written, returned) = writing.await.map_err(io::Error::other)?;
+            frozen = returned;
+
+            match written {
+                Ok(file) => break (file, began),
                 Err(e) if e.kind() == io::ErrorKind::StorageFull => {
                     warn!(dir = %self.snapshots.dir.display(), error = %e, "no space for a snapshot; trying again later");
                     sleep(pause).await;
-                    pause = (pause * 2).min(SNAPSHOT_PAUSE.1);
+                    pause = (pause * 2).min(SNAPSHOT_PAUSE_MAX);
                 }
-                written => {
-                    break (
-                        written.map_err(|e| snapshot_error(&self.counters, &self.snapshots, e))?,
-                        began,
-                    );
-                }
+                Err(e) => return Err(snapshot_error(&self.counters, &self.snapshots, e)),
             }
         };
+
         self.counters.snapshots_built.add(began.elapsed());
         self.counters
             .snapshot_bytes

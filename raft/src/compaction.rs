@@ -79,6 +79,7 @@ struct Thresholds {
     snapshot_min: u64,
     /// Above this size one is taken, whatever that number.
     snapshot_max: u64,
+    /// Above this size the log is no longer kept for lagging members.
     held_max: u64,
 }
 
@@ -91,6 +92,7 @@ impl Thresholds {
             (0, 8)
         };
         let share = |limit: u64| limit.saturating_mul(eighths).div_ceil(8);
+
         Self {
             entries: share(limits.snapshot_every_entries),
             snapshot_min: share(state / 2),
@@ -113,9 +115,11 @@ pub(crate) async fn run(
     let mut purged_at = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+
         // An entry is committed before it is applied, so the mark covers this index.
         let applied = progress.index();
         log.write_commit_mark();
+
         let (snapshot, purged, rank) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -136,42 +140,43 @@ pub(crate) async fn run(
             rank,
             limits,
         );
-        let held = bytes > thresholds.held_max;
-        if lagging.sending.load(Ordering::Relaxed) > 0 && !held {
+
+        let holds_too_much = bytes > thresholds.held_max;
+        if lagging.sending.load(Ordering::Relaxed) > 0 && !holds_too_much {
             continue;
         }
-        let (large, since) = (
-            bytes > thresholds.snapshot_max,
-            applied.saturating_sub(snapshot),
-        );
+
+        let large = bytes > thresholds.snapshot_max;
+        let new_entries = applied.saturating_sub(snapshot);
+        let is_due = new_entries >= thresholds.entries && bytes >= thresholds.snapshot_min;
         let outcome = if large && snapshot > purged_at {
             // A few large entries weigh as much as many small ones, so none of them are kept behind
             // the snapshot.
             purged_at = snapshot;
             raft.trigger().purge_log(snapshot).await
-        } else if (since >= thresholds.entries && bytes >= thresholds.snapshot_min)
-            || (large && since > 0)
-        {
+        } else if is_due || (large && new_entries > 0) {
             raft.trigger().snapshot().await
         } else {
             if !large {
                 let _ = Deadline::after(IDLE_INTERVAL)
-                    .limit(progress.wait_for(snapshot + since + 1))
+                    .limit(progress.wait_for(snapshot + new_entries + 1))
                     .await;
             }
             Ok(())
         };
-        if held
-            && purged < purged_at
-            && lagging.floor.fetch_max(purged_at + 1, Ordering::Relaxed) <= purged_at
-        {
-            info!(
-                bytes,
-                purged,
-                snapshot,
-                "members that are behind get a snapshot: the log that they need is too large to be kept"
-            );
+
+        if holds_too_much && purged < purged_at {
+            let former_floor = lagging.floor.fetch_max(purged_at + 1, Ordering::Relaxed);
+            if former_floor <= purged_at {
+                info!(
+                    bytes,
+                    purged,
+                    snapshot,
+                    "members that are behind get a snapshot: the log that they need is too large to be kept"
+                );
+            }
         }
+
         if outcome.is_err() {
             return;
         }

@@ -27,10 +27,10 @@ impl Damage {
             Damage::Cut(at) => bytes.truncate(place(at)),
             Damage::Flip(at, bits) => bytes[place(at)] ^= bits,
             Damage::Zeros(at) => bytes[place(at)..].fill(0),
-            Damage::Hole(at, count) => bytes[place(at)..]
-                .iter_mut()
-                .take(count.into())
-                .for_each(|byte| *byte = 0),
+            Damage::Hole(at, count) => {
+                let end = length.min(place(at) + usize::from(count));
+                bytes[place(at)..end].fill(0);
+            }
         }
     }
 }

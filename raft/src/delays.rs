@@ -62,7 +62,9 @@ mod tests {
         assert_eq!(delay.estimate(), Duration::from_millis(400));
         delay.measured(Duration::from_millis(1));
         assert_eq!(delay.estimate(), Duration::from_millis(300));
-        (0..100).for_each(|_| delay.measured(Duration::from_millis(1)));
+        for _ in 0..100 {
+            delay.measured(Duration::from_millis(1));
+        }
         assert_eq!(delay.estimate(), Duration::from_millis(1));
     }
 

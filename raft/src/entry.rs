@@ -82,27 +82,29 @@ pub(crate) struct MemberRecord {
     pub(crate) nonce: u64,
 }
 
+/// Share of one proposal in the limits for proposals in flight.
+pub(crate) struct ProposalPermits {
+    pub(crate) _count: OwnedSemaphorePermit,
+    pub(crate) _bytes: OwnedSemaphorePermit,
+}
+
 /// Carries an outcome to the proposer. The permits of a proposal are released when openraft is done
 /// with it, even if the proposer stopped waiting: they limit the proposals in flight, not the
 /// waiting callers.
 pub(crate) struct ProposalResponder<T> {
     to: oneshot::Sender<T>,
-    _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
+    _permits: ProposalPermits,
 }
 
 impl<T> ProposalResponder<T> {
-    /// Creates a responder and its receiver. The permits are for one proposal and for its bytes.
-    pub(crate) fn new(
-        permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
-    ) -> (ProposalResponder<T>, oneshot::Receiver<T>) {
-        let (to, from) = oneshot::channel();
-        (
-            ProposalResponder {
-                to,
-                _permits: permits,
-            },
-            from,
-        )
+    /// Creates a responder and its receiver.
+    pub(crate) fn new(permits: ProposalPermits) -> (ProposalResponder<T>, oneshot::Receiver<T>) {
+        let (to, receiver) = oneshot::channel();
+        let responder = ProposalResponder {
+            to,
+            _permits: permits,
+        };
+        (responder, receiver)
     }
 }
 

@@ -43,6 +43,7 @@ pub fn raft_frames(data: &[u8]) {
     let Some((kind, stream)) = data.split_first() else {
         return;
     };
+
     let mut stream = BytesMut::from(stream);
     let mut codec = codec(kind % 16 < 2);
     while let Ok(Some(frame)) = codec.decode(&mut stream) {
@@ -100,6 +101,7 @@ fn reads_back<T: Message>(frame: &[u8]) -> bool {
     let Ok(message) = frame::decode::<T>(frame) else {
         return false;
     };
+
     let written = frame::encode(&message).expect("what was read can be written");
     let again: T = frame::decode(&written).expect("what was written can be read");
     assert_eq!(
@@ -137,6 +139,7 @@ pub fn member_files(data: &[u8]) {
     let file = Path::new("identity");
     let mut summed = data.to_vec();
     summed.extend_from_slice(&crc32fast::hash(data).to_le_bytes());
+
     for bytes in [data, &summed] {
         if let Ok(identity) = Identity::decode(file, bytes) {
             let again =
@@ -144,5 +147,6 @@ pub fn member_files(data: &[u8]) {
             assert_eq!(again, identity, "an identity reads back as itself");
         }
     }
+
     log::fuzz::end_mark(data);
 }

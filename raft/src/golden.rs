@@ -148,6 +148,7 @@ fn greetings_keep_their_form() {
         .flat_map(|purpose| hello(*purpose).encode())
         .collect();
     fixture::check(&at("hello-2.hex"), &hellos);
+
     let refusals = [
         Refusal::Garbage,
         Refusal::HelloForm { theirs: 9, ours: 2 },
@@ -174,6 +175,7 @@ fn greetings_keep_their_form() {
     let greetings =
         std::iter::once(Greeting::Welcome { version: 1 }).chain(refusals.map(Greeting::Refused));
     check("greeting-2.hex", &greetings.collect::<Vec<_>>());
+
     check(
         "formats-2.hex",
         &[Formats {
@@ -197,6 +199,7 @@ fn greetings_keep_their_form() {
         logged_at: 305,
         second_leader: Some((7, 2)),
     };
+
     let later = Hello {
         speaks: (1, 3),
         membership: Some(membership),
@@ -231,6 +234,7 @@ fn messages_of_version_1_keep_their_form() {
         "append-1.hex",
         &[AppendMessage::Ping, AppendMessage::Append(5, append)],
     );
+
     let answer = |number, short, result| AppendAnswer {
         number,
         short,
@@ -246,6 +250,7 @@ fn messages_of_version_1_keep_their_form() {
         answer(7, None, Err(StreamAppendError::HigherVote(vote))),
     ];
     check("append-answer-1.hex", &answers);
+
     let request = VoteRequest {
         vote,
         last_log_id: Some(log_id(302)),
@@ -260,6 +265,7 @@ fn messages_of_version_1_keep_their_form() {
             VoteMessage::Transfer(transfer),
         ],
     );
+
     let granted = VoteResponse {
         vote,
         vote_granted: true,
@@ -271,6 +277,7 @@ fn messages_of_version_1_keep_their_form() {
         VoteAnswer::Stopped,
     ];
     check("vote-answer-1.hex", &answers);
+
     let refusals = [
         TransferLeaderError::VoteChanged {
             expected: vote,
@@ -285,6 +292,7 @@ fn messages_of_version_1_keep_their_form() {
         "transfer-refusal-1.hex",
         &refusals.map(|refusal| VoteAnswer::Transfer(Err(refusal))),
     );
+
     check(
         "read-answer-1.hex",
         &[
@@ -293,6 +301,7 @@ fn messages_of_version_1_keep_their_form() {
             ReadAnswer::NoQuorum,
         ],
     );
+
     check(
         "snapshot-head-1.hex",
         &[SnapshotHead {
@@ -306,6 +315,7 @@ fn messages_of_version_1_keep_their_form() {
         SnapshotAnswer::Failed("the disk is full".to_owned()),
     ];
     check("snapshot-answer-1.hex", &answers);
+
     check(
         "founding-1.hex",
         &[FoundingMessage {
@@ -324,6 +334,7 @@ fn messages_of_version_1_keep_their_form() {
         },
     ];
     check("founding-answer-1.hex", &answers);
+
     let answers = [
         JoinAnswer::Waiting {
             nonce: 1004,
@@ -352,6 +363,7 @@ fn messages_of_discovery_keep_their_form() {
         is_listed: true,
     };
     check("announcement-1.hex", &[announcement]);
+
     let peer = || record(1).addresses.peer;
     let admissions = [
         Admission::Settled,
@@ -390,11 +402,13 @@ fn log_records_keep_their_form() {
     })
     .encode(&mut bytes)
     .unwrap();
+
     for entry in entries() {
         let from = bytes.len();
         DiskLogId::from(&entry.log_id).encode(&mut bytes).unwrap();
         let payload = DiskPayload::of(&entry);
         payload.encode(&mut bytes).unwrap();
+
         let mut rest = &bytes[from..];
         assert_eq!(
             DiskLogId::decode(&mut rest).unwrap(),
@@ -402,6 +416,7 @@ fn log_records_keep_their_form() {
         );
         assert_eq!(DiskPayload::decode(&mut rest).unwrap(), payload);
     }
+
     fixture::check(&at("log-records-1.hex"), &bytes);
 }
 
@@ -418,6 +433,7 @@ fn an_identity_keeps_its_form() {
     assert_eq!(Identity::load(dir.path()).unwrap(), Some(identity));
     let file = dir.path().join("identity");
     fixture::check(&at("identity-2.hex"), &std::fs::read(&file).unwrap());
+
     // Format 1, which no release wrote, is recognised.
     std::fs::write(&file, fixture::read(&at("identity-1.hex"))).unwrap();
     assert!(matches!(
@@ -433,6 +449,7 @@ fn a_snapshot_file_keeps_its_form() {
     let bytes = writer.finish().unwrap();
     assert_eq!(read_snapshot(&bytes), head());
     fixture::check(&at("snapshot-3.hex"), &bytes);
+
     // The former format is read, but no longer written.
     let former = fixture::read(&at("snapshot-2.hex"));
     assert_eq!(

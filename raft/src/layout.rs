@@ -123,16 +123,10 @@ impl HasLayout for Vote {
         }
     }
 
-    fn from_layout(
-        VoteLayout {
-            term,
-            node,
-            committed,
-        }: VoteLayout,
-    ) -> Checked<Self> {
+    fn from_layout(layout: VoteLayout) -> Checked<Self> {
         Ok(Vote {
-            leader_id: LeaderId::new(term, node),
-            committed,
+            leader_id: LeaderId::new(layout.term, layout.node),
+            committed: layout.committed,
         })
     }
 }
@@ -184,17 +178,11 @@ impl HasLayout for SnapshotMeta {
         }
     }
 
-    fn from_layout(
-        SnapshotMetaLayout {
-            last,
-            membership_at,
-            membership,
-            ..
-        }: SnapshotMetaLayout,
-    ) -> Checked<Self> {
-        let last_membership = StoredMembership::new(value(membership_at)?, value(membership)?);
+    fn from_layout(layout: SnapshotMetaLayout) -> Checked<Self> {
+        let last_membership =
+            StoredMembership::new(value(layout.membership_at)?, value(layout.membership)?);
         Ok(SnapshotMeta {
-            last_log_id: value(last)?,
+            last_log_id: value(layout.last)?,
             last_membership,
         })
     }
@@ -261,19 +249,13 @@ impl HasLayout for AppendEntriesRequest<TypeConfig> {
         }
     }
 
-    fn from_layout(
-        AppendLayout {
-            vote,
-            previous,
-            entries,
-            committed,
-        }: AppendLayout,
-    ) -> Checked<Self> {
+    fn from_layout(layout: AppendLayout) -> Checked<Self> {
+        let entries = layout.entries.into_iter().map(value);
         Ok(AppendEntriesRequest {
-            vote: value(vote)?,
-            prev_log_id: value(previous)?,
-            entries: entries.into_iter().map(value).collect::<Checked<_>>()?,
-            leader_commit: value(committed)?,
+            vote: value(layout.vote)?,
+            prev_log_id: value(layout.previous)?,
+            entries: entries.collect::<Checked<_>>()?,
+            leader_commit: value(layout.committed)?,
         })
     }
 }
@@ -321,17 +303,11 @@ impl HasLayout for VoteRequest<TypeConfig> {
         }
     }
 
-    fn from_layout(
-        VoteRequestLayout {
-            vote,
-            last,
-            transfer,
-        }: VoteRequestLayout,
-    ) -> Checked<Self> {
+    fn from_layout(layout: VoteRequestLayout) -> Checked<Self> {
         Ok(VoteRequest {
-            vote: value(vote)?,
-            last_log_id: value(last)?,
-            leadership_transfer: transfer,
+            vote: value(layout.vote)?,
+            last_log_id: value(layout.last)?,
+            leadership_transfer: layout.transfer,
         })
     }
 }
@@ -354,17 +330,11 @@ impl HasLayout for VoteResponse<TypeConfig> {
         }
     }
 
-    fn from_layout(
-        VoteResponseLayout {
-            vote,
-            granted,
-            last,
-        }: VoteResponseLayout,
-    ) -> Checked<Self> {
+    fn from_layout(layout: VoteResponseLayout) -> Checked<Self> {
         Ok(VoteResponse {
-            vote: value(vote)?,
-            vote_granted: granted,
-            last_log_id: value(last)?,
+            vote: value(layout.vote)?,
+            vote_granted: layout.granted,
+            last_log_id: value(layout.last)?,
         })
     }
 }

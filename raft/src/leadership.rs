@@ -37,6 +37,7 @@ pub(crate) fn own_leadership(
     let leader = metrics.vote.leader_id;
     let leads =
         metrics.state == ServerState::Leader && metrics.vote.committed && leader.node_id == id;
+
     // Entries of a term are applied after all entries of earlier terms.
     let own_entry_applied = applied.is_some_and(|applied| applied.leader_id == leader);
     (leads && own_entry_applied).then_some(Leadership {

@@ -113,7 +113,8 @@ mod tests {
             [4, 1, 3],
         ];
         for pair in life.windows(2) {
-            let (earlier, later) = (version(pair[0], 900, 900), version(pair[1], 20, 20));
+            let earlier = version(pair[0], 900, 900);
+            let later = version(pair[1], 20, 20);
             assert!(
                 earlier.lacks(&later) && !later.lacks(&earlier) && !later.lacks(&later),
                 "{pair:?}"

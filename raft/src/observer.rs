@@ -56,13 +56,16 @@ impl Observer {
                 *current = own;
                 changed
             });
+
             let current = metrics.borrow_watched().current_leader;
             if current != leader {
                 leader = current;
                 count(&self.counters.leader_changes);
             }
+
             self.record_membership();
             changes.send_replace(self.status());
+
             let own_entry = own_entry(applied, awaits_own_entry);
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { break },
@@ -82,12 +85,11 @@ impl Observer {
             .membership_config
             .clone();
         self.local.note_logged_membership(members.log_id().index());
-        self.local.addresses.record(
-            members
-                .nodes()
-                .map(|(id, record)| (*id, record.addresses.peer.clone()))
-                .collect(),
-        );
+
+        let addresses = members
+            .nodes()
+            .map(|(id, record)| (*id, record.addresses.peer.clone()));
+        self.local.addresses.record(addresses.collect());
     }
 
     fn status(&self) -> Status {
@@ -121,22 +123,22 @@ pub(crate) fn status(
     let leads = server.state == ServerState::Leader;
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
+
     let members = server.membership_config.membership();
     let voters: Vec<NodeId> = members.voter_ids().collect();
     let state_of = |id: &NodeId| {
         if server.current_leader == Some(*id) {
             return MemberState::Leader;
         }
-        match metrics.heartbeat.as_ref().filter(|_| leads) {
-            None => MemberState::Unknown,
-            Some(heard) => match heard.get(id) {
-                Some(Some(heard)) if heard.elapsed() < local.silence_of(3) => {
-                    MemberState::Following
-                }
-                _ => MemberState::Silent,
-            },
+        let Some(heard) = metrics.heartbeat.as_ref().filter(|_| leads) else {
+            return MemberState::Unknown;
+        };
+        match heard.get(id) {
+            Some(Some(heard)) if heard.elapsed() < local.silence_of(3) => MemberState::Following,
+            _ => MemberState::Silent,
         }
     };
+
     let members = members.nodes().map(|(id, record)| Member {
         id: *id,
         addresses: record.addresses.clone(),
@@ -152,6 +154,7 @@ pub(crate) fn status(
             .as_ref()
             .and_then(|matched| matched.get(id).cloned().flatten().index()),
     });
+
     let configs = server.membership_config.membership().get_joint_config();
     let quorum = configs
         .iter()
@@ -159,6 +162,7 @@ pub(crate) fn status(
         .max()
         .unwrap_or(0);
     let acked = metrics.last_quorum_acked.filter(|_| leads);
+
     Status {
         id: metrics.id,
         cluster: local.cluster.clone(),

@@ -14,13 +14,13 @@ use crate::counters::LogCounters;
 use crate::data_dir;
 use crate::data_dir::error::StartError;
 use crate::data_dir::identity::Identity;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::entry::{Entry, LogId};
 use crate::log::{self, LogOptions, LogReader, LogStore, Owner};
 use crate::machine::StateMachine;
 use crate::member_history::MemberHistory;
 use crate::settings::{Limits, NodeId};
-use crate::snapshot::backup::{About, Backup};
+use crate::snapshot::backup::{Backup, BackupInfo};
 use crate::snapshot::{self, SnapshotFile};
 
 /// Entries up to which the state is rebuilt.
@@ -43,7 +43,7 @@ pub struct Survey {
     /// Node that the directory belongs to.
     pub id: NodeId,
     /// The snapshot, if there is one, with its length in bytes.
-    pub snapshot: Option<(About, u64)>,
+    pub snapshot: Option<(BackupInfo, u64)>,
     /// First and last entry of the log, if it has any.
     pub entries: Option<(u64, u64)>,
     /// Last entry known to be committed, by the log's own mark or because a snapshot covers it.
@@ -77,21 +77,24 @@ pub async fn survey(
         ))
     })?;
     let snapshot = newest_snapshot(&snapshot::dir_in(data_dir))?;
+
     let io = |source| StartError::Io {
         path: scratch.to_owned(),
         source,
     };
     let engine = identity.engine;
-    let (here, copy) = (log::dir_in(data_dir, engine), log::dir_in(scratch, engine));
+    let here = log::dir_in(data_dir, engine);
+    let copy = log::dir_in(scratch, engine);
     std::fs::create_dir(&copy)
         .and_then(|()| copy_files(&here, &copy))
         .map_err(io)?;
+
     let owner = Owner {
         id: identity.id,
         nonce: identity.nonce,
     };
     let counters = Arc::new(LogCounters::default());
-    let space = Arc::new(Headroom::new(scratch, 0));
+    let space = Arc::new(SpaceMonitor::new(scratch, 0));
     let mut opened = log::open(LogOptions {
         data_dir: scratch,
         engine,
@@ -101,6 +104,7 @@ pub async fn survey(
         counters: counters.clone(),
         space,
     })?;
+
     let rebuilding = StateRebuild {
         machine,
         at: None,
@@ -111,6 +115,7 @@ pub async fn survey(
         .await;
     opened.closer.close().await;
     let found = surveyed?;
+
     let about = snapshot
         .map(|file| file.len().map(|bytes| (Backup::new(file).about(), bytes)))
         .transpose();
@@ -141,6 +146,7 @@ fn newest_snapshot(dir: &Path) -> Result<Option<SnapshotFile>, StartError> {
         path: dir.to_owned(),
         source,
     })?;
+
     newest
         .map(|path| snapshot::open_file(&path))
         .transpose()
@@ -193,27 +199,32 @@ impl StateRebuild<'_> {
         let mut reader = store.get_log_reader().await;
         let vote = reader.read_vote().await.map_err(reading)?;
         let known = store.read_committed().await.map_err(reading)?;
+
         if let Some(file) = snapshot {
             file.restore(self.machine)
                 .map_err(|e| damaged(&format!("{}: {e}", file.path().display())))?;
             self.at = file.head.meta.last_log_id;
             self.history = file.head.history.clone();
         }
-        let (purged, covered) = (state.last_purged_log_id, self.at);
+
+        let purged = state.last_purged_log_id;
+        let covered = self.at;
         if purged.map(|id| id.index) > covered.map(|id| id.index) {
             let missing = format!(
                 "the log is purged up to {purged:?}, but the snapshot covers only {covered:?}"
             );
             return Err(damaged(&missing));
         }
+
         let committed = known.max(covered);
         let target = match up_to {
             UpTo::Committed => committed,
             UpTo::Everything => state.last_log_id.max(covered),
         };
         self.replay(&mut reader, target).await?;
+
         let first = purged.map_or(0, |id| id.index + 1);
-        let last = state
+        let entries = state
             .last_log_id
             .filter(|last| last.index >= first)
             .map(|last| (first, last.index));
@@ -223,7 +234,7 @@ impl StateRebuild<'_> {
         ];
         Ok(LogFindings {
             cluster_id: self.history.cluster_id,
-            entries: last,
+            entries,
             committed: committed.map_or(0, |id| id.index),
             term: terms.into_iter().flatten().max().unwrap_or(0),
             rebuilt: self.at.map_or(0, |id| id.index),
@@ -247,6 +258,7 @@ impl StateRebuild<'_> {
             {
                 return Err(damaged(&format!("entry {next} of the log is missing")));
             }
+
             for entry in entries {
                 next = entry.log_id.index + 1;
                 self.apply(&entry)?;
@@ -265,17 +277,18 @@ impl StateRebuild<'_> {
                 "entry {id} is of an older term than the one before it"
             )));
         }
-        let machine = self.machine;
+
         match &entry.payload {
             EntryPayload::Normal(data) => {
-                machine
+                self.machine
                     .apply(id.index, &data.0, None)
                     .map_err(|e| StartError::Restore(e.to_string()))?;
             }
-            EntryPayload::Blank | EntryPayload::Membership(_) => machine.applied(id.index),
-        }
-        if let EntryPayload::Membership(members) = &entry.payload {
-            self.history.note(members.nodes());
+            EntryPayload::Blank => self.machine.applied(id.index),
+            EntryPayload::Membership(members) => {
+                self.machine.applied(id.index);
+                self.history.note(members.nodes());
+            }
         }
         self.at = Some(id);
         Ok(())

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use crate::apply::OpenRaft;
 use crate::counters::{ReplicaCounters, count};
 use crate::disk::space::Space;
-use crate::entry::{Data, ProposalResponder, TypeConfig};
+use crate::entry::{Data, ProposalPermits, ProposalResponder, TypeConfig};
 use crate::leadership::Leadership;
 use crate::settings::{Addresses, Limits, NodeId};
 
@@ -127,33 +127,42 @@ impl Proposals {
                 bytes_max: self.bytes_max,
             });
         }
-        let bytes = u32::try_from(data.len()).expect("the limit of an entry was checked to fit");
-        let permits = self.in_flight.clone().try_acquire_owned().and_then(|one| {
-            let bytes = self.bytes_in_flight.clone().try_acquire_many_owned(bytes)?;
-            Ok((one, bytes))
-        });
-        let permits = permits.map_err(|_| {
+        let Some(permits) = self.try_acquire(data.len()) else {
             count(&counters.proposals_refused);
-            ProposeError::Overloaded
-        })?;
+            return Err(ProposeError::Overloaded);
+        };
         if raft.metrics().borrow_watched().running_state.is_err() {
             return Err(ProposeError::Stopped);
         }
+
         let (reply, answer) = ProposalResponder::new(permits);
         let mut write = raft.write(Data(data)).responder(reply);
         if let Some(leadership) = leadership {
             write = write.with_leader(leadership.leader);
         }
         write.await.map_err(|_| ProposeError::Stopped)?;
+
         let Ok(Ok(outcome)) = Deadline::after(self.within).limit(answer).await else {
             return Err(ProposeError::Unknown);
         };
-        outcome
-            .map(|written| ProposalReply {
-                index: written.log_id.index,
-                reply: written.data,
-            })
-            .map_err(propose_error)
+        let written = outcome.map_err(propose_error)?;
+        Ok(ProposalReply {
+            index: written.log_id.index,
+            reply: written.data,
+        })
+    }
+
+    /// Permits for one more proposal, unless a limit is reached.
+    fn try_acquire(&self, bytes: usize) -> Option<ProposalPermits> {
+        let bytes = u32::try_from(bytes).expect("the limit of an entry was checked to fit");
+        Some(ProposalPermits {
+            _count: self.in_flight.clone().try_acquire_owned().ok()?,
+            _bytes: self
+                .bytes_in_flight
+                .clone()
+                .try_acquire_many_owned(bytes)
+                .ok()?,
+        })
     }
 }
 

@@ -16,24 +16,26 @@ use crate::apply::{OpenRaft, Progress};
 use crate::compaction;
 use crate::counters::{Counters, ReplicaCounters};
 use crate::data_dir::error::StartError;
+use crate::disk::pressure::Shortage;
 use crate::disk::space::Space;
 use crate::elections;
 use crate::leadership::{Leadership, leads};
 use crate::log::LogCloser;
 use crate::machine::StateMachine;
+use crate::membership;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::changes::Members;
 use crate::membership::clearance::Clearance;
 use crate::membership::discovery::Discovery;
 use crate::membership::error::ChangeError;
+use crate::membership::exit_reason::ExitReason;
 use crate::membership::old_copy::OldCopyDetector;
 use crate::membership::roll_call::{self, Absentee};
-use crate::membership::{self, Ending};
 use crate::net::local_member::LocalMember;
 use crate::observer::{self, Observer};
 use crate::propose::{ProposalReply, Proposals, ProposeError};
 use crate::reads::{ReadError, Reads};
-use crate::server::{Admission, Server};
+use crate::server::{AcceptLimits, Server};
 use crate::settings::{NodeId, Settings};
 use crate::snapshot::Snapshots;
 use crate::snapshot::backup::Backup;
@@ -105,7 +107,7 @@ struct Inner {
     reads: Reads,
     proposals: Proposals,
     members: Arc<Members>,
-    ending: watch::Receiver<Option<Ending>>,
+    exit_reason: watch::Receiver<Option<ExitReason>>,
     leadership: watch::Receiver<Option<Leadership>>,
     changes: watch::Receiver<Status>,
     tasks: Tasks,
@@ -159,6 +161,7 @@ impl Raft {
             closer,
             lock,
         } = start::build(&settings, machine, connect).await?;
+
         let tasks = Tasks::default();
         let bootstrap = Arc::new(Bootstrap::new(
             local.clone(),
@@ -174,6 +177,7 @@ impl Raft {
             &tasks,
         );
         raft.run();
+
         let observer = Observer {
             raft: raft.clone(),
             local: local.clone(),
@@ -182,6 +186,7 @@ impl Raft {
             bootstrap: bootstrap.clone(),
         };
         let (leadership, changes) = observer.start(&tasks);
+
         let reader = log.clone();
         tasks.spawn(async move {
             let Observer {
@@ -201,6 +206,7 @@ impl Raft {
             )
             .await;
         });
+
         let members = Members::new(
             raft.clone(),
             local.clone(),
@@ -223,10 +229,13 @@ impl Raft {
         let clearance = Arc::new(
             Clearance::new(members.clone(), detector.clone(), reads.clone(), &settings).await,
         );
+
+        // Elections start only now, because the clearance may have to hold them back.
         elections::start(&raft, &local.elections, local.removed.subscribe(), &tasks);
-        let ending = membership::start(
+        let exit_reason = membership::start(
             &members, &bootstrap, &discovery, &clearance, &detector, &settings, &tasks,
         );
+
         let server = Server {
             local: local.clone(),
             raft: raft.clone(),
@@ -239,8 +248,9 @@ impl Raft {
             detector,
             rounds: reads.local.clone(),
             counters: counters.clone(),
-            admission: Admission::new(&local.limits),
+            accept_limits: AcceptLimits::new(&local.limits),
         };
+
         let proposals = Proposals::new(&local.limits);
         let inner = Inner {
             raft,
@@ -253,7 +263,7 @@ impl Raft {
             reads,
             proposals,
             members,
-            ending,
+            exit_reason,
             leadership,
             changes,
             tasks,
@@ -277,7 +287,7 @@ impl Raft {
     /// proposals, and concurrent ones share flushes. If a task awaits each of its proposals, they
     /// are applied in their order; concurrent ones are applied in any order.
     pub async fn propose(&self, data: Bytes) -> Result<ProposalReply, ProposeError> {
-        self.check_space(self.inner.local.disk_pressure.refuses())?;
+        self.check_space(self.inner.local.disk_pressure.blocking_shortage())?;
         self.propose_on(None, data).await
     }
 
@@ -317,20 +327,22 @@ impl Raft {
     /// Member whose lack of disk space makes this leader refuse [`propose`](Raft::propose). `None`
     /// if there is none, or if this member does not lead.
     pub fn refuses(&self) -> Option<(NodeId, Space)> {
-        self.inner
-            .local
-            .disk_pressure
-            .refuses()
-            .filter(|_| leads(&self.inner.raft))
+        let shortage = self.inner.local.disk_pressure.blocking_shortage()?;
+        leads(&self.inner.raft).then_some((shortage.member, shortage.space))
     }
 
     /// Refuses a proposal for lack of space. Only a leader does so, because other members refuse
     /// every proposal and name the leader.
-    fn check_space(&self, short: Option<(NodeId, Space)>) -> Result<(), ProposeError> {
-        match short.filter(|_| leads(&self.inner.raft)) {
-            Some((node, space)) => Err(ProposeError::NoSpace { node, space }),
-            None => Ok(()),
+    fn check_space(&self, shortage: Option<Shortage>) -> Result<(), ProposeError> {
+        if let Some(Shortage { member, space }) = shortage
+            && leads(&self.inner.raft)
+        {
+            return Err(ProposeError::NoSpace {
+                node: member,
+                space,
+            });
         }
+        Ok(())
     }
 
     /// Index for a linearizable read, on any member. The index covers everything that was
@@ -431,12 +443,13 @@ impl Raft {
             nodes.extend(bootstrap.addresses());
         }
         nodes.retain(|(id, _)| *id != local.id);
+
         roll_call::absentees(local, &members.links, nodes).await
     }
 
     /// Members that are not known to read entries of this format: they run an earlier release, or
     /// this member has not reached them since it started.
-    pub fn cannot_read(&self, form: u8) -> Vec<NodeId> {
+    pub fn cannot_read(&self, format: u8) -> Vec<NodeId> {
         let Inner { raft, local, .. } = &*self.inner;
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -445,9 +458,13 @@ impl Raft {
             .membership()
             .nodes()
             .map(|(id, _)| *id);
-        let can_read = |id: &NodeId| match *id == local.id {
-            true => local.formats.read(form),
-            false => local.peer_formats.can_read(*id, form),
+
+        let can_read = |id: &NodeId| {
+            if *id == local.id {
+                local.formats.can_read(format)
+            } else {
+                local.peer_formats.can_read(*id, format)
+            }
         };
         members.filter(|id| !can_read(id)).collect()
     }
@@ -498,6 +515,7 @@ impl Raft {
         if self.inner.progress.watch().borrow().is_none() {
             return Err(SnapshotError::Nothing);
         }
+
         let mut metrics = raft.metrics();
         let taken = Deadline::after(SNAPSHOT_TIMEOUT).limit(async {
             loop {
@@ -505,17 +523,16 @@ impl Raft {
                 if let Some(covered) = covered.filter(|covered| *covered >= target) {
                     return Ok(covered);
                 }
+
                 // The request has no effect while another snapshot is being taken, so it is
                 // repeated after each change.
                 raft.trigger()
                     .snapshot()
                     .await
                     .map_err(|_| SnapshotError::Stopped)?;
-                if let Ok(gone) = Deadline::after(SNAPSHOT_RETRY)
-                    .limit(metrics.changed())
-                    .await
-                {
-                    gone.map_err(|_| SnapshotError::Stopped)?;
+                let changed = Deadline::after(SNAPSHOT_RETRY).limit(metrics.changed());
+                if let Ok(Err(_closed)) = changed.await {
+                    return Err(SnapshotError::Stopped);
                 }
             }
         });
@@ -578,17 +595,18 @@ impl Raft {
     /// too.
     pub async fn stopped(&self) -> FatalReason {
         let log = &self.inner.counters.log;
-        let mut ending = self.inner.ending.clone();
-        let ending = async move { ending.wait_for(Option::is_some).await.ok()?.clone() };
+        let mut exit_reason = self.inner.exit_reason.clone();
+        let exit_reason = async move { exit_reason.wait_for(Option::is_some).await.ok()?.clone() };
+
         tokio::select! {
             reason = ended(&self.inner.raft) => match log.failure() {
                 Some(failure) => FatalReason::Storage(failure.to_owned()),
                 None => reason,
             },
-            Some(ending) = ending => match ending {
-                Ending::RemovedWhileAway => FatalReason::RemovedWhileAway,
-                Ending::OldCopy(why) => FatalReason::OldCopy(why),
-                Ending::Twin(address) => FatalReason::Twin(format!(
+            Some(exit_reason) = exit_reason => match exit_reason {
+                ExitReason::RemovedWhileAway => FatalReason::RemovedWhileAway,
+                ExitReason::OldCopy(why) => FatalReason::OldCopy(why),
+                ExitReason::Twin(address) => FatalReason::Twin(format!(
                     "another process answers at {address} as node {id} with the same data directory: one of them is a copy. \
                      Stop one of the two and remove its directory",
                     id = self.inner.local.id
@@ -608,6 +626,7 @@ impl Raft {
             warn!(error = %e, "the replica did not stop cleanly");
         }
         inner.tasks.finish().await;
+
         let files = inner
             .files
             .lock()
@@ -653,6 +672,7 @@ impl Raft {
             .borrow_watched()
             .membership_config
             .clone();
+
         let nodes: std::collections::BTreeMap<_, _> = known
             .nodes()
             .map(|(id, record)| (*id, record.clone()))
@@ -674,6 +694,7 @@ async fn ended(raft: &OpenRaft) -> FatalReason {
     // These metrics seldom change, and their sender ends with the core.
     let mut changes = raft.server_metrics();
     while changes.changed().await.is_ok() {}
+
     let state = raft.metrics().borrow_watched().running_state.clone();
     match state {
         Err(Fatal::StorageError(e)) => FatalReason::Storage(e.to_string()),

@@ -133,12 +133,14 @@ impl Reads {
         let (waiting, readers) = mpsc::channel(limits.reads_waiting);
         let local = LocalRounds { waiting: to_local };
         let within = limits.read_within;
+
         let leader = raft.clone();
         tasks.spawn(share_rounds(local_readers, move || {
             count(&counters.read_rounds);
             let leader = leader.clone();
             async move { confirm(&leader).await }
         }));
+
         let rounds = Arc::new(Rounds {
             raft: raft.clone(),
             local: local.clone(),
@@ -150,6 +152,7 @@ impl Reads {
             let rounds = rounds.clone();
             async move { rounds.run().await }
         }));
+
         Reads {
             local,
             waiting,
@@ -167,6 +170,7 @@ impl Reads {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
         })?;
+
         let round = deadline
             .limit(answer)
             .await
@@ -180,6 +184,7 @@ impl Reads {
                 RoundError::NoQuorum => ReadError::NoQuorum,
                 RoundError::Stopped => ReadError::Stopped,
             })?;
+
         deadline
             .limit(self.progress.wait_for(index))
             .await
@@ -219,6 +224,7 @@ impl Rounds {
             if round != Err(RoundError::NotLeader) || deadline.left() < RETRY_PAUSE {
                 return round;
             }
+
             // A change of leader ends the pause early.
             let _ = Deadline::after(RETRY_PAUSE).limit(changes.changed()).await;
         }
@@ -231,12 +237,14 @@ impl Rounds {
         let Some((id, record)) = leader else {
             return Err(RoundError::Stopped);
         };
+
         if id == self.member.id {
             return deadline
                 .limit(self.local.confirm())
                 .await
                 .unwrap_or(Err(RoundError::NoQuorum));
         }
+
         let to = Destination::member(id, &record);
         let answer = tokio::select! {
             answer = self.links.call(&self.member, &to, ReadMessage, deadline.left()) => answer,

@@ -88,9 +88,47 @@ pub struct Formats {
 }
 
 impl Formats {
-    pub(crate) fn read(&self, written: u8) -> bool {
+    pub(crate) fn can_read(&self, written: u8) -> bool {
         (self.oldest..=self.newest).contains(&written)
     }
+}
+
+/// Reason why [`Settings`] are refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SettingsError {
+    /// The name of the cluster is empty or too long.
+    #[error(
+        "the cluster name must have 1 to {} bytes",
+        Limits::CLUSTER_NAME_BYTES_MAX
+    )]
+    ClusterName,
+    /// Not exactly one of `founders`, `join` and `nodes` is given.
+    #[error("give either the initial members of a new cluster, or join, or the list of all nodes")]
+    StartMode,
+    /// `nodes` lacks this peer address of the member.
+    #[error("the list of nodes lacks this one, {0}")]
+    NotListed(String),
+    /// `founders` lacks this id of the member.
+    #[error("node {0} is not among its initial members")]
+    NotFounder(NodeId),
+    /// Heartbeats are too frequent, or too rare for the election timeouts.
+    #[error(
+        "heartbeats must be at least 5 ms apart, and it must hold that heartbeat * 2 <= shortest election \
+         timeout, heartbeat * 4 <= longest"
+    )]
+    Heartbeat,
+    /// The range of election timeouts is empty.
+    #[error("the shortest election timeout must be shorter than the longest")]
+    ElectionRange,
+    /// The member writes a format that it can't read.
+    #[error("a member must read the form that it writes")]
+    Formats,
+    /// The [`Limits`] break this rule.
+    #[error("{0}")]
+    Limits(&'static str),
+    /// openraft refuses the configuration that follows from the settings.
+    #[error("{0}")]
+    Config(String),
 }
 
 /// Settings of one replica. [`Raft::start`](crate::Raft::start) validates them.
@@ -168,51 +206,36 @@ impl Settings {
         }
     }
 
-    /// Checks the relations between settings. The error says what is wrong.
-    pub(crate) fn validate(&self) -> Result<(), String> {
-        let (shortest, longest) = self.election;
+    /// Checks the relations between settings.
+    pub(crate) fn validate(&self) -> Result<(), SettingsError> {
         if self.cluster.is_empty() || self.cluster.len() > Limits::CLUSTER_NAME_BYTES_MAX {
-            return Err(format!(
-                "the cluster name must have 1 to {} bytes",
-                Limits::CLUSTER_NAME_BYTES_MAX
-            ));
+            return Err(SettingsError::ClusterName);
         }
-        if [!self.founders.is_empty(), self.join, !self.nodes.is_empty()]
-            .into_iter()
-            .filter(|given| *given)
-            .count()
-            != 1
-        {
-            return Err(
-                "give either the initial members of a new cluster, or join, or the list of all nodes".to_owned()
-            );
+
+        let start_modes = [!self.founders.is_empty(), self.join, !self.nodes.is_empty()];
+        if start_modes.into_iter().filter(|given| *given).count() != 1 {
+            return Err(SettingsError::StartMode);
         }
         if !self.nodes.is_empty() && !self.nodes.contains(&self.advertise.peer) {
-            return Err(format!(
-                "the list of nodes lacks this one, {}",
-                self.advertise.peer
-            ));
+            return Err(SettingsError::NotListed(self.advertise.peer.clone()));
         }
         if !self.founders.is_empty() && !self.founders.contains_key(&self.id) {
-            return Err(format!("node {} is not among its initial members", self.id));
+            return Err(SettingsError::NotFounder(self.id));
         }
+
+        let (shortest, longest) = self.election;
         if self.heartbeat < Duration::from_millis(5)
             || shortest < self.heartbeat * 2
             || longest < self.heartbeat * 4
         {
-            return Err(
-                "heartbeats must be at least 5 ms apart, and it must hold that heartbeat * 2 <= shortest election \
-                        timeout, heartbeat * 4 <= longest"
-                    .to_owned(),
-            );
+            return Err(SettingsError::Heartbeat);
         }
         if longest <= shortest {
-            return Err(
-                "the shortest election timeout must be shorter than the longest".to_owned(),
-            );
+            return Err(SettingsError::ElectionRange);
         }
-        if !self.formats.read(self.formats.writes) {
-            return Err("a member must read the form that it writes".to_owned());
+
+        if !self.formats.can_read(self.formats.writes) {
+            return Err(SettingsError::Formats);
         }
         self.limits.validate()
     }
@@ -312,40 +335,47 @@ impl Limits {
     /// Largest hello and greeting. Each is read before anything is known about the other side.
     pub(crate) const HELLO_BYTES_MAX: usize = 4096;
 
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), SettingsError> {
         let envelope = 64 * 1024;
         if self.frame_bytes_max < self.append_bytes_max + self.entry_bytes_max + envelope {
-            return Err(
-                "frame_bytes_max must hold append_bytes_max + entry_bytes_max + 64 KiB".to_owned(),
-            );
+            return Err(SettingsError::Limits(
+                "frame_bytes_max must hold append_bytes_max + entry_bytes_max + 64 KiB",
+            ));
         }
         if self.frame_bytes_max < self.snapshot_chunk_bytes + envelope
             || self.frame_bytes_max > u32::MAX as usize
         {
-            return Err(
-                "frame_bytes_max must hold snapshot_chunk_bytes + 64 KiB and fit 32 bits"
-                    .to_owned(),
-            );
+            return Err(SettingsError::Limits(
+                "frame_bytes_max must hold snapshot_chunk_bytes + 64 KiB and fit 32 bits",
+            ));
         }
+
         if self.proposals_in_flight == 0 || self.proposal_bytes_in_flight < self.entry_bytes_max {
-            return Err("proposals in flight must allow one entry of the largest size".to_owned());
+            return Err(SettingsError::Limits(
+                "proposals in flight must allow one entry of the largest size",
+            ));
         }
         if u32::try_from(self.proposal_bytes_in_flight).is_err() {
-            return Err("proposal_bytes_in_flight must fit 32 bits".to_owned());
+            return Err(SettingsError::Limits(
+                "proposal_bytes_in_flight must fit 32 bits",
+            ));
         }
+
         if self.snapshot_every_log_bytes < 2 * self.log_chunk_bytes as u64 {
-            return Err(
-                "snapshot_every_log_bytes must be at least two log files: space returns by whole ones".to_owned()
-            );
+            return Err(SettingsError::Limits(
+                "snapshot_every_log_bytes must be at least two log files: space returns by whole ones",
+            ));
         }
         if self.log_bytes_held_max < self.snapshot_every_log_bytes {
-            return Err("log_bytes_held_max must be at least snapshot_every_log_bytes".to_owned());
+            return Err(SettingsError::Limits(
+                "log_bytes_held_max must be at least snapshot_every_log_bytes",
+            ));
         }
         if self.log_chunk_bytes == 0
             || self.snapshot_chunk_bytes == 0
             || self.append_entries_max == 0
         {
-            return Err("sizes must not be 0".to_owned());
+            return Err(SettingsError::Limits("sizes must not be 0"));
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use crate::net::link::LinkPool;
 use crate::net::local_member::{LocalMember, PeerFormats};
 use crate::net::pacing::Pacing;
 use crate::net::peer::Peers;
-use crate::settings::{NodeId, Settings};
+use crate::settings::{NodeId, Settings, SettingsError};
 use crate::snapshot::Snapshots;
 use crate::stream::Connect;
 
@@ -38,15 +38,18 @@ fn millis(duration: Duration) -> u64 {
 /// default.
 fn config(settings: &Settings, timers: &Timers) -> Result<Config, StartError> {
     let limits = &settings.limits;
-    let (heartbeat, lease) = (millis(timers.heartbeat), millis(timers.lease));
+    let heartbeat = millis(timers.heartbeat);
+    let lease = millis(timers.lease);
+
     // A heartbeat right after an acknowledged append tells nothing new. But the gap must never come
     // near the lease.
-    let spared = heartbeat / 2;
-    let spare_heartbeats = heartbeat * 13 / 64 + heartbeat + spared < lease / 2;
+    let min_interval = heartbeat / 2;
+    let may_skip_heartbeats = heartbeat * 13 / 64 + heartbeat + min_interval < lease / 2;
+
     let config = Config {
         cluster_name: settings.cluster.clone(),
         heartbeat_interval: heartbeat,
-        heartbeat_min_interval: Some(if spare_heartbeats { spared } else { 0 }),
+        heartbeat_min_interval: Some(if may_skip_heartbeats { min_interval } else { 0 }),
         // `elections` decides when to ask for votes. Of openraft's own timeouts, only the longest
         // one still has an effect: it is the lease.
         enable_elect: false,
@@ -77,7 +80,7 @@ fn config(settings: &Settings, timers: &Timers) -> Result<Config, StartError> {
     };
     config
         .validate()
-        .map_err(|e| StartError::Settings(e.to_string()))
+        .map_err(|e| StartError::Settings(SettingsError::Config(e.to_string())))
 }
 
 /// Parts of a replica whose tasks do not run yet.
@@ -110,14 +113,18 @@ pub(crate) async fn build(
     settings.validate().map_err(StartError::Settings)?;
     let timers = Timers::new(settings.heartbeat, settings.election);
     let config = config(settings, &timers)?;
+
     let counters = Arc::new(ReplicaCounters::default());
-    let (of_directory, log_counters) = (settings.clone(), counters.log.clone());
-    let opened = blocking::run(move || data_dir::open(&of_directory, log_counters));
+    let owned_settings = settings.clone();
+    let log_counters = counters.log.clone();
+    let opened = blocking::run(move || data_dir::open(&owned_settings, log_counters));
     let directory = opened
         .await
         .map_err(|e| StartError::Restore(e.to_string()))??;
+
     let log = directory.store.reader();
-    let (progress, links) = (Arc::new(Progress::new()), Arc::new(LinkPool::default()));
+    let progress = Arc::new(Progress::new());
+    let links = Arc::new(LinkPool::default());
     let local = Arc::new(LocalMember {
         cluster: settings.cluster.clone(),
         id: settings.id,
@@ -140,7 +147,9 @@ pub(crate) async fn build(
         membership_logged_at: AtomicU64::default(),
         second_leader: OnceLock::new(),
     });
-    let (snapshots, cluster) = (Arc::new(directory.snapshots), settings.cluster.clone());
+
+    let snapshots = Arc::new(directory.snapshots);
+    let cluster = settings.cluster.clone();
     let applier = Applier::new(
         cluster,
         machine,
@@ -148,7 +157,8 @@ pub(crate) async fn build(
         progress.clone(),
         counters.clone(),
     );
-    let applier = applier.marking(log.clone());
+    let applier = applier.with_log(log.clone());
+
     let peers = Peers::new(local.clone(), links.clone());
     let built = openraft::Raft::build(
         settings.id,
@@ -165,6 +175,7 @@ pub(crate) async fn build(
             return Err(StartError::Restore(e.to_string()));
         }
     };
+
     if let Some(address) = removal::find_twin(&progress, &local, &links).await {
         if let Err(e) = raft.shutdown().await {
             warn!(error = %e, "the replica did not stop cleanly");
@@ -176,9 +187,11 @@ pub(crate) async fn build(
             dir: settings.data_dir.clone(),
         });
     }
-    local
-        .elections
-        .hold(!settings.nodes.is_empty() && is_restored(&progress, &log, settings.id));
+
+    // Discovery holds a restored cluster back until all other nodes are empty.
+    let must_wait = !settings.nodes.is_empty() && is_restored(&progress, &log, settings.id);
+    local.elections.hold(must_wait);
+
     Ok(ReplicaParts {
         raft,
         local,

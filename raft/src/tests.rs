@@ -95,7 +95,8 @@ async fn three() -> (TempDir, BTreeMap<NodeId, Raft>) {
 
 /// Three founders, and others that wait to be added.
 async fn three_and_more(others: u64) -> (TempDir, BTreeMap<NodeId, Raft>, Arc<Switch>) {
-    let (dir, switch) = (tempfile::tempdir().unwrap(), Arc::new(Switch::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let switch = Arc::new(Switch::default());
     let addresses = |id: NodeId| Addresses {
         peer: id.to_string(),
         api: String::new(),
@@ -227,7 +228,8 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
     let leader = leader(&nodes).await;
     let term = all_reached(&nodes, leader).await;
     let mut others = nodes.keys().copied().filter(|id| *id != leader);
-    let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
+    let voter = others.next().unwrap();
+    let candidate = others.next().unwrap();
     let (raft, local) = nodes[&leader].parts();
     let (vote, record) = {
         let metrics = raft.server_metrics();

@@ -30,7 +30,9 @@ pub async fn write_aged(
     let first = members
         .first()
         .ok_or_else(|| io::Error::other("a cluster has members"))?;
-    let (mut directories, mut records) = (Vec::new(), BTreeMap::new());
+
+    let mut directories = Vec::new();
+    let mut records = BTreeMap::new();
     for member in members {
         let directory = super::open(member, Arc::default()).map_err(io::Error::other)?;
         if !directory.pristine {
@@ -39,6 +41,7 @@ pub async fn write_aged(
                 member.data_dir.display()
             )));
         }
+
         let record = MemberRecord {
             addresses: member.advertise.clone(),
             nonce: directory.identity.nonce,
@@ -46,14 +49,12 @@ pub async fn write_aged(
         records.insert(member.id, record);
         directories.push(directory);
     }
-    let head = head(
-        &first.cluster,
-        LogId {
-            leader_id: LeaderId::new(term, first.id),
-            index,
-        },
-        records,
-    );
+
+    let last = LogId {
+        leader_id: LeaderId::new(term, first.id),
+        index,
+    };
+    let head = head(&first.cluster, last, records);
     for mut directory in directories {
         directory.snapshots.write(head.clone(), frozen)?;
         directory
@@ -68,6 +69,7 @@ pub async fn write_aged(
 fn head(cluster: &str, last: LogId, records: BTreeMap<NodeId, MemberRecord>) -> Head {
     let mut history = MemberHistory::default();
     history.note(records.iter());
+
     let voters: BTreeSet<NodeId> = records.keys().copied().collect();
     let members =
         openraft::Membership::new(vec![voters], records).expect("the voters are the nodes");
@@ -75,6 +77,7 @@ fn head(cluster: &str, last: LogId, records: BTreeMap<NodeId, MemberRecord>) -> 
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), members),
     };
+
     Head {
         cluster: cluster.to_owned(),
         meta,

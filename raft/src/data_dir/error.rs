@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::identity::IdentityError;
 use crate::log::RecoveryError;
-use crate::settings::{LogEngine, NodeId};
+use crate::settings::{LogEngine, NodeId, SettingsError};
 
 /// Reason why a replica does not start. The data directory is unchanged, except that a torn write
 /// may have been cut off and leftovers removed.
@@ -13,7 +13,7 @@ use crate::settings::{LogEngine, NodeId};
 pub enum StartError {
     /// The settings contradict each other.
     #[error("invalid settings: {0}")]
-    Settings(String),
+    Settings(SettingsError),
     /// The data directory belongs to another node or cluster.
     #[error(
         "{0}. Point the node at its own data directory, or start with an empty one, --join and a new id, or with --nodes"

@@ -83,10 +83,12 @@ impl Identity {
         if bytes.len() > BYTES_MAX || bytes.len() < MAGIC.len() + 1 + 4 {
             return Err(damaged("it has the wrong size"));
         }
+
         let (covered, sum) = bytes.split_at(bytes.len() - 4);
         if crc32fast::hash(covered).to_le_bytes() != sum {
             return Err(damaged("its checksum does not fit"));
         }
+
         match covered.strip_prefix(MAGIC) {
             None => Err(damaged("it does not begin as an identity does")),
             Some([FORMAT, body @ ..]) => {
@@ -113,12 +115,13 @@ impl Identity {
     pub(crate) fn store(&self, dir: &Path) -> Result<(), IdentityError> {
         let path = dir.join(NAME);
         let bytes = self.encode();
-        let aside = dir.join("identity.tmp");
+        let temporary = dir.join("identity.tmp");
+
         let write = || {
-            let mut file = File::create(&aside)?;
+            let mut file = File::create(&temporary)?;
             file.write_all(&bytes)?;
             file.sync_all()?;
-            std::fs::rename(&aside, &path)?;
+            std::fs::rename(&temporary, &path)?;
             File::open(dir)?.sync_all()
         };
         write().map_err(|source| IdentityError::Io {
@@ -140,6 +143,7 @@ impl Identity {
                 asked: settings.engine,
             });
         }
+
         let name = |id: NodeId, cluster: &str| format!("node {id} of cluster {cluster:?}");
         Err(IdentityError::Foreign {
             dir: dir.to_owned(),

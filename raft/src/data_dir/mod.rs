@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::counters::LogCounters;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::disk::sync_dir;
 use crate::log::{self, LogCloser, LogOptions, LogStore, Owner};
 use crate::settings::{LogEngine, NodeId, Settings};
@@ -35,7 +35,7 @@ pub(crate) struct OpenDirectory {
     pub(crate) store: LogStore,
     pub(crate) closer: LogCloser,
     pub(crate) snapshots: Snapshots,
-    pub(crate) space: Arc<Headroom>,
+    pub(crate) space: Arc<SpaceMonitor>,
 }
 
 /// Opens or creates the data directory. Blocks.
@@ -47,15 +47,15 @@ pub(crate) fn open(
     settings: &Settings,
     counters: Arc<LogCounters>,
 ) -> Result<OpenDirectory, StartError> {
-    let (log_dir, snapshot_dir) = (
-        log::dir_in(&settings.data_dir, settings.engine),
-        snapshot::dir_in(&settings.data_dir),
-    );
+    let log_dir = log::dir_in(&settings.data_dir, settings.engine);
+    let snapshot_dir = snapshot::dir_in(&settings.data_dir);
+
     make_dirs(&[&settings.data_dir])?;
     let lock = lock(&settings.data_dir)?;
     if settings.autopilot && removal_mark::exists(&settings.data_dir) {
         removal_mark::set_aside(settings)?;
     }
+
     let known = Identity::load(&settings.data_dir)?;
     let create = known.is_none();
     let identity = match known {
@@ -71,7 +71,8 @@ pub(crate) fn open(
             Identity::new(settings)
         }
     };
-    let space = Arc::new(Headroom::new(
+
+    let space = Arc::new(SpaceMonitor::new(
         &settings.data_dir,
         settings.limits.disk_reserve_bytes,
     ));
@@ -80,6 +81,7 @@ pub(crate) fn open(
     if create && let Some(seed) = &seed {
         seed.install(&snapshot_dir, &identity, settings, &space)?;
     }
+
     let owner = Owner {
         id: identity.id,
         nonce: identity.nonce,
@@ -103,22 +105,25 @@ pub(crate) fn open(
         counters,
         space: space.clone(),
     })?;
+
     let pristine = opened.pristine && snapshots.current().is_none();
-    let completed = match create {
-        true => write_identity(
-            settings,
-            &identity,
-            opened.pristine && (pristine || seed.is_some()),
-        ),
-        false => Ok(()),
-    };
-    if let Err(e) = completed
-        .and_then(|()| seed.map_or(Ok(()), |seed| seed.remove(snapshots.current().as_ref())))
+    let mut completed = Ok(());
+    if create {
+        // The only snapshot that a new directory may have is the one made of its seed.
+        let is_unused = opened.pristine && (pristine || seed.is_some());
+        completed = write_identity(settings, &identity, is_unused);
+    }
+    if completed.is_ok()
+        && let Some(seed) = seed
     {
+        completed = seed.remove(snapshots.current().as_ref());
+    }
+    if let Err(e) = completed {
         // Frees the directory before this function returns.
         opened.closer.close_blocking();
         return Err(e);
     }
+
     Ok(OpenDirectory {
         lock,
         identity,
@@ -135,7 +140,10 @@ pub(crate) fn open(
 /// can't be read. Blocks.
 pub fn stored_id(data_dir: &Path, autopilot: bool) -> Option<NodeId> {
     let identity = Identity::load(data_dir).ok()??;
-    Some(identity.id).filter(|_| !(autopilot && removal_mark::exists(data_dir)))
+    if autopilot && removal_mark::exists(data_dir) {
+        return None;
+    }
+    Some(identity.id)
 }
 
 fn make_dirs(dirs: &[&PathBuf]) -> Result<(), StartError> {
@@ -152,11 +160,8 @@ fn make_dirs(dirs: &[&PathBuf]) -> Result<(), StartError> {
 /// used, or its creation was interrupted; a creation is repeated with the engine that it began
 /// with.
 fn refuse_other_log(settings: &Settings) -> Result<(), StartError> {
-    for found in LogEngine::ALL
-        .into_iter()
-        .filter(|engine| *engine != settings.engine)
-    {
-        if log::dir_in(&settings.data_dir, found).exists() {
+    for found in LogEngine::ALL {
+        if found != settings.engine && log::dir_in(&settings.data_dir, found).exists() {
             return Err(StartError::Engine {
                 dir: settings.data_dir.clone(),
                 found,
@@ -180,6 +185,7 @@ fn write_identity(
         );
         return Err(StartError::Damaged(found));
     }
+
     identity.store(&settings.data_dir)?;
     // The name of the directory itself must survive a power cut, too.
     sync_dir(&settings.data_dir).map_err(|source| StartError::Io {

@@ -6,16 +6,17 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-const OTHERWISE: &str =
+const GENERAL_ADVICE: &str =
     "Look at the disk, the space on it and the rights of this path, then start this node again";
 
 /// Remedy for an error at a path.
 pub(super) fn advice(path: &Path, error: &io::Error) -> String {
-    let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
-    is_denied
-        .then(|| about_owner(path))
-        .flatten()
-        .unwrap_or_else(|| OTHERWISE.to_owned())
+    if error.kind() == io::ErrorKind::PermissionDenied
+        && let Some(advice) = about_owner(path)
+    {
+        return advice;
+    }
+    GENERAL_ADVICE.to_owned()
 }
 
 fn about_owner(path: &Path) -> Option<String> {
@@ -24,30 +25,33 @@ fn about_owner(path: &Path) -> Option<String> {
         .metadata()
         .ok()?
         .uid();
+
     // The path itself may be missing, or hidden by its folder.
     let (place, owner) = path
         .ancestors()
         .find_map(|place| Some((place, fs::metadata(place).ok()?.uid())))?;
+    if owner == own {
+        return None;
+    }
+
     let data_dir = path
         .parent()
         .filter(|_| path.ends_with("lock"))
         .unwrap_or(Path::new("DATA_DIR"));
-    let (place, data_dir, user) = (place.display(), data_dir.display(), user_name(own));
-    (owner != own).then(|| {
-        format!(
-            "{place} belongs to {}, and this process runs as {user}. If {user} is the user of the node, give it the \
-             data directory: sudo chown -R {user} {data_dir}",
-            user_name(owner)
-        )
-    })
+    let place = place.display();
+    let data_dir = data_dir.display();
+    let user = user_name(own);
+    Some(format!(
+        "{place} belongs to {}, and this process runs as {user}. If {user} is the user of the node, give it the \
+         data directory: sudo chown -R {user} {data_dir}",
+        user_name(owner)
+    ))
 }
 
 /// Name of a local user, or else the number.
 fn user_name(id: u32) -> String {
-    let (users, id) = (
-        fs::read_to_string("/etc/passwd").unwrap_or_default(),
-        id.to_string(),
-    );
+    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let id = id.to_string();
     let user = users
         .lines()
         .find(|line| line.split(':').nth(2) == Some(&id));

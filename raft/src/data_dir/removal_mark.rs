@@ -38,6 +38,7 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
     {
         return Ok(());
     }
+
     let former = dir.join(FORMER_DIR);
     let logs = LogEngine::ALL
         .into_iter()
@@ -49,6 +50,7 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
         dir.join(old_copy_mark::NAME),
     ]);
     let parts = parts.chain(settings.application_dirs.iter().map(|name| dir.join(name)));
+
     let move_all = || {
         fs::create_dir_all(&former)?;
         for part in parts.filter(|part| part.exists()) {
@@ -59,6 +61,7 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
             fs::rename(&part, &to)?;
         }
         sync_dir(dir)?;
+
         fs::remove_file(dir.join(NAME))?;
         sync_dir(dir)
     };
@@ -66,6 +69,7 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
         path: former.clone(),
         source,
     })?;
+
     warn!(to = %former.display(), "the data of a removed node was set aside; this node joins as a new one");
     Ok(())
 }

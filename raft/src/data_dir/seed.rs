@@ -27,7 +27,7 @@ use openraft::vote::RaftLeaderId;
 
 use super::error::StartError;
 use super::identity::Identity;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::disk::sync_dir;
 use crate::entry::{LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership};
 use crate::machine::{FrozenState, StateMachine};
@@ -60,23 +60,21 @@ pub fn write_seed(
             format!("{} is not empty", dir.display()),
         ));
     }
+
     let meta = SnapshotMeta {
-        last_log_id: Some(first(0, index)),
+        last_log_id: Some(seed_log_id(0, index)),
         last_membership: StoredMembership::default(),
     };
     let history = MemberHistory {
         cluster_id,
         directories: BTreeMap::new(),
     };
-    store(
-        dir,
-        &Head {
-            cluster: cluster.to_owned(),
-            meta,
-            history,
-        },
-        frozen,
-    )
+    let head = Head {
+        cluster: cluster.to_owned(),
+        meta,
+        history,
+    };
+    store(dir, &head, frozen)
 }
 
 /// Replaces the state of a seed with which no node has begun yet, and otherwise does nothing.
@@ -96,6 +94,7 @@ pub fn revise_seed<S: FrozenState>(
     if Identity::load(dir)?.is_some() {
         return Ok(());
     }
+
     let stored = seed
         .file
         .restore(machine)
@@ -108,14 +107,14 @@ pub fn revise_seed<S: FrozenState>(
 
 /// Writes the file of a seed atomically.
 fn store(dir: &Path, head: &Head, frozen: &dyn FrozenState) -> io::Result<()> {
-    let aside = dir.join("seed.tmp");
+    let temporary = dir.join("seed.tmp");
     // No reserve here: the caller wants the space to be used for the seed.
-    let written = snapshot::write_file(&aside, head, frozen, &Headroom::new(dir, 0))
-        .and_then(|_| std::fs::rename(&aside, dir.join(NAME)))
+    let written = snapshot::write_file(&temporary, head, frozen, &SpaceMonitor::new(dir, 0))
+        .and_then(|_| std::fs::rename(&temporary, dir.join(NAME)))
         .and_then(|()| sync_dir(dir));
     if written.is_err() {
         // The file may not exist. The caller gets the original error.
-        let _ = std::fs::remove_file(&aside);
+        let _ = std::fs::remove_file(&temporary);
     }
     written
 }
@@ -123,7 +122,7 @@ fn store(dir: &Path, head: &Head, frozen: &dyn FrozenState) -> io::Result<()> {
 /// Log id of a seed's state. Nobody was elected to write it, so its term is the one before the
 /// first, as for the entry that founds a cluster. openraft then finds the same situation as after a
 /// founding.
-fn first(id: NodeId, index: u64) -> LogId {
+fn seed_log_id(id: NodeId, index: u64) -> LogId {
     LogId {
         leader_id: LeaderId::new(0, id),
         index,
@@ -143,6 +142,7 @@ impl Seed {
         if !path.exists() {
             return Ok(None);
         }
+
         let opened = snapshot::open_file(&path).and_then(|file| file.verify().map(|()| file));
         match opened {
             Ok(file) => Ok(Some(Seed { path, file })),
@@ -169,6 +169,7 @@ impl Seed {
                 self.path.display()
             )))
         };
+
         if self.file.head.cluster != settings.cluster {
             return refuse(format!(
                 "it is of cluster {:?}, and this node was told to belong to {:?}",
@@ -179,6 +180,7 @@ impl Seed {
             // Discovery holds the new cluster back until all other nodes are empty.
             return Ok(());
         }
+
         let Some(lowest) = settings.founders.keys().next() else {
             return refuse(
                 "start this node with --peers or --nodes, not with --join: it begins the new cluster".to_owned(),
@@ -199,9 +201,10 @@ impl Seed {
         snapshot_dir: &Path,
         identity: &Identity,
         settings: &Settings,
-        space: &Arc<Headroom>,
+        space: &Arc<SpaceMonitor>,
     ) -> Result<(), StartError> {
         self.check(settings)?;
+
         let fail = |source| StartError::Io {
             path: snapshot_dir.to_owned(),
             source,
@@ -210,8 +213,8 @@ impl Seed {
         let snapshots = Snapshots::open(snapshot_dir, space.clone()).map_err(fail)?;
         snapshots
             .write(self.head(identity, settings), &SeedState(&self.file))
-            .map(|_| ())
-            .map_err(fail)
+            .map_err(fail)?;
+        Ok(())
     }
 
     /// Head of the first snapshot, with this node as the only voter.
@@ -229,10 +232,12 @@ impl Seed {
             },
             nonce: identity.nonce,
         };
-        let last = Some(first(identity.id, self.file.index()));
+
+        let last = Some(seed_log_id(identity.id, self.file.index()));
         let members = only_voter(identity.id, record);
         let mut history = self.file.head.history.clone();
         history.directories.insert(identity.id, identity.nonce);
+
         let meta = SnapshotMeta {
             last_log_id: last,
             last_membership: StoredMembership::new(last, members),
@@ -247,14 +252,15 @@ impl Seed {
     /// Removes the seed from a directory that has an identity by now, if the node has grown from
     /// this seed.
     pub(crate) fn remove(self, current: Option<&SnapshotFile>) -> Result<(), StartError> {
-        let grown = current.map(|snapshot| snapshot.head.history.cluster_id);
-        if grown != Some(self.file.head.history.cluster_id) {
+        let cluster_id = current.map(|snapshot| snapshot.head.history.cluster_id);
+        if cluster_id != Some(self.file.head.history.cluster_id) {
             return Err(StartError::Seed(format!(
                 "{} is not of the cluster that this data directory belongs to. A state is restored into an empty directory; \
                  if this one is to go on as it is, move the file away",
                 self.path.display()
             )));
         }
+
         let dir = self.path.parent().unwrap_or(Path::new("."));
         let removed = std::fs::remove_file(&self.path).and_then(|()| sync_dir(dir));
         removed.map_err(|source| StartError::Io {
@@ -272,7 +278,10 @@ fn only_voter(id: NodeId, record: MemberRecord) -> openraft::Membership<NodeId, 
 
 /// Removes every file of a directory.
 fn clear(dir: &Path) -> io::Result<()> {
-    std::fs::read_dir(dir)?.try_for_each(|entry| std::fs::remove_file(entry?.path()))
+    for entry in std::fs::read_dir(dir)? {
+        std::fs::remove_file(entry?.path())?;
+    }
+    Ok(())
 }
 
 /// State of a snapshot file, as it was written.

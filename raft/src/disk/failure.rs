@@ -8,7 +8,7 @@ use std::path::Path;
 /// After a failed write or flush, the contents of the disk are unknown: the kernel may have dropped
 /// data that it could not write, and the next flush would succeed without that data. So this
 /// process does not retry; a new process reads what is there.
-pub(crate) fn of_disk(path: &Path, error: &io::Error) -> io::Error {
+pub(crate) fn disk_failure(path: &Path, error: &io::Error) -> io::Error {
     let advice = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "Free some space there, then start this node again"
@@ -33,6 +33,6 @@ pub(crate) fn contradiction() -> io::Error {
 
 /// Whether the operating system reported the error. Otherwise this crate refused data that it read,
 /// or found no space in time.
-pub(crate) fn is_of_disk(error: &io::Error) -> bool {
+pub(crate) fn is_disk_error(error: &io::Error) -> bool {
     error.raw_os_error().is_some()
 }

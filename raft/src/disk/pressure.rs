@@ -6,29 +6,35 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::space::{Headroom, Space};
+use super::space::{Space, SpaceMonitor};
 use crate::settings::NodeId;
+
+/// A member that is short of disk space.
+#[derive(Clone)]
+pub(crate) struct Shortage {
+    pub(crate) member: NodeId,
+    pub(crate) space: Space,
+}
 
 /// Shortages of disk space in the group.
 pub(crate) struct DiskPressure {
     id: NodeId,
-    pub(crate) own: Arc<Headroom>,
+    pub(crate) own: Arc<SpaceMonitor>,
     /// Members that reported a shortage with their last answer to this leader.
     others: Mutex<BTreeMap<NodeId, Space>>,
     /// On a leader: a voter that is short of space, if the voters with space are no majority. The
     /// leader then refuses proposals even if it has space itself.
-    majority: Mutex<Option<(NodeId, Space)>>,
+    majority: Mutex<Option<Shortage>>,
     last_leader_contact: Mutex<Instant>,
 }
 
 impl DiskPressure {
-    pub(crate) fn new(id: NodeId, own: Arc<Headroom>) -> DiskPressure {
-        let (others, majority) = (Mutex::default(), Mutex::default());
+    pub(crate) fn new(id: NodeId, own: Arc<SpaceMonitor>) -> DiskPressure {
         DiskPressure {
             id,
             own,
-            others,
-            majority,
+            others: Mutex::default(),
+            majority: Mutex::default(),
             last_leader_contact: Mutex::new(Instant::now()),
         }
     }
@@ -44,9 +50,10 @@ impl DiskPressure {
             .others
             .lock()
             .expect("nothing panics while it holds this");
-        match shortage {
-            Some(space) => drop(others.insert(member, space)),
-            None => drop(others.remove(&member)),
+        if let Some(space) = shortage {
+            others.insert(member, space);
+        } else {
+            others.remove(&member);
         }
     }
 
@@ -80,23 +87,26 @@ impl DiskPressure {
 
     /// Member because of which a leader refuses ordinary proposals: itself, or a voter without
     /// space when the voters with space are no majority.
-    pub(crate) fn refuses(&self) -> Option<(NodeId, Space)> {
-        let majority = || {
-            self.majority
-                .lock()
-                .expect("nothing panics while it holds this")
-                .clone()
-        };
-        self.own_shortage()
-            .map(|space| (self.id, space))
-            .or_else(majority)
+    pub(crate) fn blocking_shortage(&self) -> Option<Shortage> {
+        if let Some(space) = self.own_shortage() {
+            return Some(Shortage {
+                member: self.id,
+                space,
+            });
+        }
+
+        self.majority
+            .lock()
+            .expect("nothing panics while it holds this")
+            .clone()
     }
 
     /// This member, if it lacks the space even for entries that end or free something.
-    pub(crate) fn exhausted(&self) -> Option<(NodeId, Space)> {
-        self.own
-            .is_exhausted()
-            .then(|| (self.id, self.own.last_checked()))
+    pub(crate) fn exhausted(&self) -> Option<Shortage> {
+        self.own.is_exhausted().then(|| Shortage {
+            member: self.id,
+            space: self.own.last_checked(),
+        })
     }
 
     /// Checks whether so many voters are short of space that the others are no majority. Only a
@@ -104,10 +114,14 @@ impl DiskPressure {
     pub(crate) fn check_majority(&self, voters: &[NodeId]) {
         let short: Vec<_> = voters
             .iter()
-            .filter_map(|id| Some((*id, self.shortage_of(*id)?)))
+            .filter_map(|&member| {
+                self.shortage_of(member)
+                    .map(|space| Shortage { member, space })
+            })
             .collect();
-        let lacks = (voters.len() - short.len()) * 2 <= voters.len();
-        let first = short.into_iter().next().filter(|_| lacks);
+        let lacks_majority = (voters.len() - short.len()) * 2 <= voters.len();
+        let first = short.into_iter().next().filter(|_| lacks_majority);
+
         *self
             .majority
             .lock()

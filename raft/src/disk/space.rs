@@ -54,7 +54,7 @@ pub struct Space {
 }
 
 /// Monitor of the free space, for everything that writes.
-pub(crate) struct Headroom {
+pub(crate) struct SpaceMonitor {
     dir: PathBuf,
     reserve: u64,
     free: watch::Sender<u64>,
@@ -64,9 +64,9 @@ pub(crate) struct Headroom {
     changed: Condvar,
 }
 
-impl Headroom {
-    pub(crate) fn new(dir: &Path, reserve: u64) -> Headroom {
-        let headroom = Headroom {
+impl SpaceMonitor {
+    pub(crate) fn new(dir: &Path, reserve: u64) -> SpaceMonitor {
+        let monitor = SpaceMonitor {
             dir: dir.to_owned(),
             reserve,
             free: watch::Sender::new(u64::MAX),
@@ -74,8 +74,8 @@ impl Headroom {
             closed: Mutex::new(false),
             changed: Condvar::new(),
         };
-        headroom.refresh();
-        headroom
+        monitor.refresh();
+        monitor
     }
 
     /// Asks the file system for the free space. An error counts as enough space: a write will show
@@ -90,16 +90,19 @@ impl Headroom {
                 u64::MAX
             }
         };
+
         let enough = self.reserve.saturating_add(self.reserve / RELIEF_PARTS);
         let short = free < self.reserve || (free < enough && self.short.load(Relaxed));
         if self.short.swap(short, Relaxed) != short {
-            let (dir, reserve) = (self.dir.display(), self.reserve);
+            let dir = self.dir.display();
+            let reserve = self.reserve;
             if short {
                 warn!(%dir, free, reserve, "the disk is nearly full: new writes are refused; free some space there");
             } else {
                 info!(%dir, free, reserve, "there is space again: new writes are accepted");
             }
         }
+
         self.free
             .send_if_modified(|known| std::mem::replace(known, free) != free);
         free
@@ -134,10 +137,11 @@ impl Headroom {
     pub(crate) async fn wait_for_room(&self, bytes: u64) -> bool {
         let mut free = self.free.subscribe();
         let enough = bytes.saturating_add(self.reserve / ESSENTIAL_PART);
-        free.wait_for(|free| *free >= enough || self.is_closed())
+        let woken = free
+            .wait_for(|free| *free >= enough || self.is_closed())
             .await
-            .is_ok()
-            && !self.is_closed()
+            .is_ok();
+        woken && !self.is_closed()
     }
 
     /// Bytes of entries that the log may write now.
@@ -152,6 +156,7 @@ impl Headroom {
         if room >= bytes {
             return room;
         }
+
         warn!(dir = %self.dir.display(), bytes, "the log waits for space; free some there");
         let mut closed = self
             .closed
@@ -187,14 +192,14 @@ impl Headroom {
 
     /// Writer that fails before the reserve is used up.
     pub(crate) fn checked<W: Write>(&self, to: W) -> SpaceCheckedWriter<'_, W> {
-        SpaceCheckedWriter { to, headroom: self }
+        SpaceCheckedWriter { to, monitor: self }
     }
 }
 
-/// Writer that checks the free space before each write. See [`Headroom::checked`].
+/// Writer that checks the free space before each write. See [`SpaceMonitor::checked`].
 pub(crate) struct SpaceCheckedWriter<'a, W> {
     to: W,
-    headroom: &'a Headroom,
+    monitor: &'a SpaceMonitor,
 }
 
 impl<W> SpaceCheckedWriter<'_, W> {
@@ -205,7 +210,7 @@ impl<W> SpaceCheckedWriter<'_, W> {
 
 impl<W: Write> Write for SpaceCheckedWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if !self.headroom.has_room_for(bytes.len() as u64) {
+        if !self.monitor.has_room_for(bytes.len() as u64) {
             return Err(io::Error::new(
                 io::ErrorKind::StorageFull,
                 "it would use up the space that is kept free",

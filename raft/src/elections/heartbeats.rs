@@ -31,7 +31,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1600);
 /// Whether heartbeats pause after a majority has been missing for `missed`. They first continue for
 /// as long as the other members would wait for a leader anyway.
 fn pauses(missed: Duration, timers: &Timers) -> bool {
-    let longest = timers.silence.1;
+    let longest = timers.silence_max;
     let phase = (longest * 2).max(PAUSE_MIN);
     let phases = (missed + phase).saturating_sub(longest).as_millis() / phase.as_millis().max(1);
     phases % 2 == 1
@@ -40,8 +40,11 @@ fn pauses(missed: Duration, timers: &Timers) -> bool {
 /// Controls the heartbeats of this member while it leads, and records in `paused` whether they
 /// pause. Returns when openraft has ended.
 pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBool) {
-    let (mut server, data) = (raft.server_metrics(), raft.data_metrics());
-    let (mut missed_since, mut due) = (None::<Instant>, Instant::now());
+    let mut server = raft.server_metrics();
+    let data = raft.data_metrics();
+    let mut missed_since: Option<Instant> = None;
+    let mut due = Instant::now();
+
     loop {
         if server.borrow_watched().state != ServerState::Leader {
             missed_since = None;
@@ -53,6 +56,7 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
             sleep_until(due).await;
             continue;
         }
+
         let alone = server
             .borrow_watched()
             .membership_config
@@ -68,23 +72,27 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
         } else {
             answered.unwrap_or(Duration::MAX)
         };
+
         let now = Instant::now();
         missed_since = (ago >= timers.lease).then(|| missed_since.unwrap_or(now));
         let pause = missed_since.is_some_and(|since| pauses(since.elapsed(), timers));
         paused.store(pause, Relaxed);
+
         if now >= due || (ago > timers.lease / 2 && !pause) {
             due = now + timers.heartbeat;
             if raft.trigger().heartbeat().await.is_err() {
                 return;
             }
         }
+
         let check = timers.heartbeat / CHECKS_PER_HEARTBEAT;
-        sleep_until(if ago <= timers.heartbeat + check {
+        let is_answered_in_time = ago <= timers.heartbeat + check;
+        let wake_at = if is_answered_in_time {
             due
         } else {
             due.min(now + check)
-        })
-        .await;
+        };
+        sleep_until(wake_at).await;
     }
 }
 

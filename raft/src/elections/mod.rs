@@ -84,7 +84,13 @@ pub(crate) enum Trust {
 #[derive(Default)]
 struct PreVotes {
     asked: Option<Instant>,
-    granted: Option<(NodeId, Instant)>,
+    granted: Option<GrantedPreVote>,
+}
+
+#[derive(Clone, Copy)]
+struct GrantedPreVote {
+    to: NodeId,
+    at: Instant,
 }
 
 /// Random times, drawn once for each vote.
@@ -194,6 +200,7 @@ impl Elections {
         if !answer.vote_granted {
             return;
         }
+
         let recent = |at: Instant| at.elapsed() < self.delays(DELAYS_PER_CANDIDACY);
         let mut pre_votes = self.pre_votes();
         let voted_otherwise = self
@@ -201,12 +208,16 @@ impl Elections {
             .is_some_and(|candidate| candidate != from);
         let granted_otherwise = pre_votes
             .granted
-            .is_some_and(|(to, at)| to != from && recent(at));
+            .is_some_and(|granted| granted.to != from && recent(granted.at));
         let comes_first = (request.last_log_id, from) < (answer.last_log_id, self.id);
         let stands_itself = comes_first && pre_votes.asked.is_some_and(recent);
+
         answer.vote_granted = !(voted_otherwise || granted_otherwise || stands_itself);
         if answer.vote_granted {
-            pre_votes.granted = Some((from, Instant::now()));
+            pre_votes.granted = Some(GrantedPreVote {
+                to: from,
+                at: Instant::now(),
+            });
         }
     }
 
@@ -215,32 +226,38 @@ impl Elections {
         let pre_votes = self.pre_votes();
         pre_votes
             .granted
-            .is_some_and(|(_, at)| Some(at) > pre_votes.asked)
+            .is_some_and(|granted| Some(granted.at) > pre_votes.asked)
     }
 
     /// Time that this member still leaves to the candidate that it granted a pre-vote.
     fn deference_left(&self) -> Duration {
         let granted = self.pre_votes().granted;
-        granted.map_or(Duration::ZERO, |(_, at)| {
+        granted.map_or(Duration::ZERO, |granted| {
             self.delays(DELAYS_PER_CANDIDACY)
-                .saturating_sub(at.elapsed())
+                .saturating_sub(granted.at.elapsed())
         })
     }
 
     fn draw_timeouts(&self, vote: Vote) -> ElectionTimeouts {
         ElectionTimeouts {
             vote,
-            silence: between(self.timers.silence),
-            pause: between(self.timers.pause()),
+            silence: random_between(self.timers.silence_min, self.timers.silence_max),
+            pause: self.draw_pause(),
         }
+    }
+
+    /// Random pause before the next attempt while there is no leader.
+    fn draw_pause(&self) -> Duration {
+        random_between(self.timers.lease / 2, self.timers.lease)
     }
 }
 
 /// Random time from a range, drawn by openraft's own source of chance.
-fn between((least, most): (Duration, Duration)) -> Duration {
+fn random_between(least: Duration, most: Duration) -> Duration {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let (election_timeout_min, least_above) = (micros(least), micros(least).saturating_add(1));
-    let election_timeout_max = micros(most).max(least_above);
+    let election_timeout_min = micros(least);
+    let election_timeout_max = micros(most).max(election_timeout_min.saturating_add(1));
+
     let range = Config {
         election_timeout_min,
         election_timeout_max,
@@ -249,19 +266,26 @@ fn between((least, most): (Duration, Duration)) -> Duration {
     Duration::from_micros(range.new_rand_election_timeout::<Runtime>())
 }
 
-/// Whether this member is a voter, and whether it is the only one.
-fn voters(raft: &OpenRaft, id: NodeId) -> (bool, bool) {
+/// Place of a member among the voters.
+struct VoterStatus {
+    is_voter: bool,
+    is_only_voter: bool,
+}
+
+fn voter_status(raft: &OpenRaft, id: NodeId) -> VoterStatus {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
-    let (effective, committed) = (
-        &metrics.membership_config,
-        &metrics.committed_membership_config,
-    );
-    let votes = effective
+    let effective = &metrics.membership_config;
+    let committed = &metrics.committed_membership_config;
+
+    let is_voter = effective
         .voter_ids()
         .chain(committed.voter_ids())
         .any(|voter| voter == id);
-    (votes, effective.voter_ids().eq([id]))
+    VoterStatus {
+        is_voter,
+        is_only_voter: effective.voter_ids().eq([id]),
+    }
 }
 
 /// Whether this member follows a leader that has been silent for the longest election timeout.
@@ -275,7 +299,7 @@ pub(crate) async fn has_silent_leader(raft: &OpenRaft, elections: &Elections) ->
     let Ok(heard) = heard.await else {
         return false;
     };
-    heard.is_none_or(|heard| openraft::Instant::elapsed(&heard) > elections.timers.silence.1)
+    heard.is_none_or(|heard| openraft::Instant::elapsed(&heard) > elections.timers.silence_max)
 }
 
 /// Starts the tasks that decide when this member asks for votes, and that control its heartbeats as
@@ -286,9 +310,12 @@ pub(crate) fn start(
     removed: watch::Receiver<bool>,
     tasks: &Tasks,
 ) {
-    let (candidate, state) = (raft.clone(), elections.clone());
+    let candidate = raft.clone();
+    let state = elections.clone();
     tasks.spawn(async move { stand_for_election(&candidate, &state, &removed).await });
-    let (leader, state) = (raft.clone(), elections.clone());
+
+    let leader = raft.clone();
+    let state = elections.clone();
     tasks.spawn(async move {
         heartbeats::control(&leader, &state.timers, &state.heartbeats_paused).await
     });
@@ -303,6 +330,7 @@ async fn stand_for_election(
     let mut since_start = None;
     let mut timeouts: Option<ElectionTimeouts> = None;
     let mut changes = raft.server_metrics();
+
     loop {
         while leads(raft) {
             if changes.changed().await.is_err() {
@@ -310,15 +338,17 @@ async fn stand_for_election(
             }
             sleep(elections.timers.heartbeat).await;
         }
-        let may = elections.may_stand.load(Relaxed)
+
+        let may_stand = elections.may_stand.load(Relaxed)
             && elections.is_cleared()
             && !elections.is_held()
             && !*removed.borrow();
-        let (votes, alone) = voters(raft, elections.id);
-        if !may || !votes {
+        let status = voter_status(raft, elections.id);
+        if !may_stand || !status.is_voter {
             sleep(elections.timers.heartbeat).await;
             continue;
         }
+
         // openraft does not answer while it writes a vote, and that is no time to ask for votes
         // either.
         let state = raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
@@ -333,20 +363,24 @@ async fn stand_for_election(
         // A committed vote that was stored before the start is no sign of a living leader.
         let heard =
             vote.committed && (changed.is_some() || last != *since_start.get_or_insert(last));
+
         let drawn = match &mut timeouts {
             Some(drawn) if drawn.vote == vote => drawn,
             other => other.insert(elections.draw_timeouts(vote)),
         };
+
         // No message has come since the vote changed, so its election may be in progress.
         let election = if changed.is_some_and(|changed| changed <= silence) {
             elections.duration()
         } else {
             Duration::ZERO
         };
-        let awaited = match () {
-            () if alone => Duration::ZERO,
-            () if heard => drawn.silence + election,
-            () => drawn.pause + election,
+        let awaited = if status.is_only_voter {
+            Duration::ZERO
+        } else if heard {
+            drawn.silence + election
+        } else {
+            drawn.pause + election
         };
         let left = awaited
             .saturating_sub(silence)
@@ -356,11 +390,12 @@ async fn stand_for_election(
             sleep(left.min(elections.timers.lease)).await;
             continue;
         }
+
         elections.pre_votes().asked = Some(Instant::now());
         if raft.trigger().elect(true).await.is_err() {
             return;
         }
         timeouts = None;
-        sleep(between(elections.timers.pause()) + elections.delays(DELAYS_PER_CANDIDACY)).await;
+        sleep(elections.draw_pause() + elections.delays(DELAYS_PER_CANDIDACY)).await;
     }
 }

@@ -9,8 +9,10 @@ pub(crate) struct Timers {
     /// Time for which a follower that heard its leader elects no other one, and for which a leader
     /// that a majority heard leads.
     pub(crate) lease: Duration,
-    /// Shortest and longest silence of a leader after which a member asks for votes.
-    pub(crate) silence: (Duration, Duration),
+    /// Shortest silence of a leader after which a member asks for votes.
+    pub(crate) silence_min: Duration,
+    /// Longest silence of a leader after which a member asks for votes.
+    pub(crate) silence_max: Duration,
 }
 
 impl Timers {
@@ -20,16 +22,11 @@ impl Timers {
     /// end the lease.
     pub(crate) fn new(heartbeat: Duration, (shortest, longest): (Duration, Duration)) -> Timers {
         let lease = (longest / 2).min(shortest);
-        let silence = (shortest.max(lease + heartbeat * 3 / 2), longest);
         Timers {
             heartbeat,
             lease,
-            silence,
+            silence_min: shortest.max(lease + heartbeat * 3 / 2),
+            silence_max: longest,
         }
-    }
-
-    /// Shortest and longest pause before the next attempt while there is no leader.
-    pub(super) fn pause(&self) -> (Duration, Duration) {
-        (self.lease / 2, self.lease)
     }
 }

@@ -70,8 +70,9 @@ pub(super) trait Engine: Send {
     /// Like [`Self::flush`], with a call for the outcome. An engine with a thread of its own makes
     /// the call there, which saves the caller's thread a sleep.
     fn flush_then(&mut self, sync: bool, then: AfterFlush) -> FlushRest {
+        let flushing = self.flush(sync);
         // A flush may write a record of its own, so the end is read after its start.
-        let (flushing, end) = (self.flush(sync), self.end());
+        let end = self.end();
         Box::new(move || then(flushing.and_then(|wait| wait()).map(|()| end)))
     }
 

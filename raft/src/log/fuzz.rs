@@ -10,9 +10,10 @@ use openraft::EntryPayload;
 use raft_log::codeq::Encode;
 use raft_log::{RaftLogAction, RaftLogRecord};
 
-use super::end;
+use super::end_mark::Slot;
 use super::engine::RecoveryError;
-use super::record::{DiskLogId, DiskPayload, DiskVote, RaftLogTypes};
+use super::raft_log_types::RaftLogTypes;
+use super::record::{DiskLogId, DiskPayload, DiskVote, u64_at};
 use super::recovery::readable;
 use crate::damage::Damage;
 use crate::entry::{Data, Entry, Vote, log_id};
@@ -35,6 +36,7 @@ pub(crate) fn records(data: &[u8]) {
     } else {
         data.to_vec()
     };
+
     let Ok((intact, entries)) = read(&bytes) else {
         return;
     };
@@ -114,6 +116,7 @@ impl LogFile {
             let next = entries.back().map_or(0, |(last, _)| last.index + 1);
             let id =
                 |back: u8| DiskLogId::from(&log_id(7, next.saturating_sub(u64::from(back) + 1)));
+
             let action = match write {
                 Write::Vote { term, committed } => {
                     let vote = Vote {
@@ -142,6 +145,7 @@ impl LogFile {
                 Write::Commit { back } => RaftLogAction::Commit(id(*back)),
                 Write::Purge { back } => RaftLogAction::PurgeUpto(id(*back)),
             };
+
             let record = RaftLogRecord::<RaftLogTypes>::Action(action);
             record
                 .encode(&mut expected.bytes)
@@ -180,6 +184,7 @@ pub(crate) fn recovery(data: &[u8]) {
     let LogFile { bytes, after } = LogFile::of(&writes);
     let mut damaged = bytes.clone();
     damage.apply(&mut damaged);
+
     let same = bytes
         .iter()
         .zip(&damaged)
@@ -190,6 +195,7 @@ pub(crate) fn recovery(data: &[u8]) {
         .rposition(|(end, _)| *end <= same)
         .expect("nothing comes before the beginning");
     let (end, entries) = &after[undamaged];
+
     let found = read(&damaged);
     if damaged.len() == bytes.len() && same == bytes.len() || matches!(damage, Damage::Cut(_)) {
         let found = found.expect("what is whole, or cut, is read");
@@ -200,6 +206,7 @@ pub(crate) fn recovery(data: &[u8]) {
         );
         return;
     }
+
     match found {
         Ok(found) => {
             assert_eq!(
@@ -227,7 +234,8 @@ pub(crate) fn recovery(data: &[u8]) {
 /// Whether the part of the last record in some sector reads as zeros and proves something: every
 /// record begins with three zeros anyway.
 fn has_empty_sector(bytes: &[u8], record: usize) -> bool {
-    let (mut from, mut found) = (record, false);
+    let mut from = record;
+    let mut found = false;
     while from < bytes.len() {
         let to = (from / 512 * 512 + 512).min(bytes.len());
         found |= (to - record > 3) && bytes[from..to].iter().all(|byte| *byte == 0);
@@ -241,26 +249,23 @@ pub(crate) fn end_mark(data: &[u8]) {
     let Some(bytes) = data.first_chunk() else {
         return;
     };
-    if let Some((times, end)) = end::read(bytes) {
-        assert_eq!(end::slot(times, end), *bytes, "a slot reads back as itself");
+    if let Some(slot) = Slot::decode(bytes) {
+        assert_eq!(slot.encode(), *bytes, "a slot reads back as itself");
     }
-    let word = |at: usize| {
-        u64::from_be_bytes(
-            bytes[at..at + 8]
-                .try_into()
-                .expect("a slice of eight bytes"),
-        )
+
+    let slot = Slot {
+        writes: u64_at(bytes, 0),
+        end: u64_at(bytes, 8),
     };
-    let (times, end) = (word(0), word(8));
     assert_eq!(
-        end::read(&end::slot(times, end)),
-        Some((times, end)),
+        Slot::decode(&slot.encode()),
+        Some(slot),
         "what was written is read"
     );
 }
 
 /// A slot of the end mark.
 #[cfg(test)]
-pub(crate) fn slot(times: u64, end: u64) -> Vec<u8> {
-    end::slot(times, end).to_vec()
+pub(crate) fn slot(writes: u64, end: u64) -> Vec<u8> {
+    Slot { writes, end }.encode().to_vec()
 }

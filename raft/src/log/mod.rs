@@ -7,13 +7,15 @@
 //! torn write is, and `sled_engine` uses the `sled` crate. A third engine, `memory`, serves
 //! simulations.
 
-mod end;
+mod end_mark;
 mod engine;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
 #[cfg(feature = "simulation")]
 pub(crate) mod memory;
+mod operation;
 mod raft_log_engine;
+mod raft_log_types;
 mod record;
 mod recovery;
 mod shared_log;
@@ -41,18 +43,18 @@ use tokio::time::Instant;
 use crate::blocking;
 use crate::counters::LogCounters;
 use crate::disk::failure::contradiction;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::entry::{Entry, LogId, TypeConfig, Vote};
 use crate::settings::{Limits, LogEngine};
-use end::DurableEnd;
+use end_mark::EndMark;
 use engine::{Engine, Record};
 pub(crate) use engine::{RecoveryError, dir_in};
+use operation::{NewEntries, Operation};
 #[cfg(test)]
 pub(crate) use record::{DiskLogId, DiskVote};
 pub(crate) use record::{DiskPayload, Owner};
 use shared_log::SharedLog;
 use window::{Window, cost};
-use writer::{Entries, Operation};
 
 /// Size limit for a log that was created and never used. Such a log is far smaller, with either
 /// engine.
@@ -118,7 +120,7 @@ pub(crate) struct LogOptions<'a> {
     pub(crate) create: bool,
     pub(crate) limits: &'a Limits,
     pub(crate) counters: Arc<LogCounters>,
-    pub(crate) space: Arc<Headroom>,
+    pub(crate) space: Arc<SpaceMonitor>,
 }
 
 /// Opens the log of a data directory.
@@ -141,20 +143,23 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
         offset: None,
         what,
     };
+
     // The end mark is created last. If it is missing while a log is created, nothing was promised
     // yet.
-    let anew = create && !end::path_in(dir).try_exists().map_err(fail)?;
+    let anew = create && !end_mark::path_in(dir).try_exists().map_err(fail)?;
     let (mark, durable) = if anew {
         clear(dir)?;
         (None, None)
     } else {
-        DurableEnd::open(dir).map(|(mark, end)| (Some(mark), Some(end)))?
+        let (mark, end) = EndMark::open(dir)?;
+        (Some(mark), Some(end))
     };
     let mut log = open_engine(engine, dir, durable, limits, &options.counters)?;
     let mark = match mark {
         Some(mark) => mark,
         None => create_in(data_dir, dir, log.as_mut(), owner).map_err(fail)?,
     };
+
     let found = log.log_state();
     match found.owner {
         Some(found) if found == owner => {}
@@ -177,8 +182,10 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
             ));
         }
     }
-    let window = load(log.as_ref(), limits.log_cache_bytes).map_err(damaged)?;
+
+    let window = load(log.as_ref(), limits.log_cache_bytes).map_err(|e| damaged(e.to_string()))?;
     options.counters.on_disk(log.on_disk_bytes());
+
     let (operations, queue) = unbounded_channel();
     let shared = Arc::new(SharedLog {
         dir: dir.to_owned(),
@@ -191,6 +198,7 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
     });
     let (to, closed) = oneshot::channel();
     writer::spawn(shared.clone(), queue, mark, to).map_err(fail)?;
+
     let closer = LogCloser {
         operations: operations.clone(),
         closed,
@@ -240,6 +248,7 @@ fn clear(dir: &Path) -> Result<(), RecoveryError> {
             what,
         });
     }
+
     std::fs::remove_dir_all(dir)
         .and_then(|()| std::fs::create_dir(dir))
         .map_err(fail)
@@ -248,11 +257,12 @@ fn clear(dir: &Path) -> Result<(), RecoveryError> {
 fn bytes_below(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for found in std::fs::read_dir(dir)? {
-        let (path, found) = found.and_then(|found| Ok((found.path(), found.metadata()?)))?;
-        bytes += if found.is_dir() {
-            bytes_below(&path)?
+        let found = found?;
+        let metadata = found.metadata()?;
+        bytes += if metadata.is_dir() {
+            bytes_below(&found.path())?
         } else {
-            found.len()
+            metadata.len()
         };
     }
     Ok(bytes)
@@ -264,16 +274,37 @@ fn create_in(
     dir: &Path,
     log: &mut dyn Engine,
     owner: Owner,
-) -> io::Result<DurableEnd> {
+) -> io::Result<EndMark> {
     log.write(Record::Owner(owner))?;
-    log.flush(true)?()?;
-    let mark = DurableEnd::create(dir, log.end())?;
+    let wait_for_flush = log.flush(true)?;
+    wait_for_flush()?;
+
+    let mark = EndMark::create(dir, log.end())?;
     File::open(data_dir)?.sync_all()?;
     Ok(mark)
 }
 
+/// Damage that shows when all entries of a log are read.
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("entry {missing} is missing; the one after the gap is {found}")]
+    Gap { missing: u64, found: u64 },
+    #[error("the entries end at {found:?}, but the log's own mark is {last:?}")]
+    WrongEnd {
+        found: Option<LogId>,
+        last: Option<LogId>,
+    },
+    #[error("entries up to {last:?} are there, but {committed:?} was committed")]
+    CommittedMissing {
+        last: Option<LogId>,
+        committed: Option<LogId>,
+    },
+}
+
 /// Reads every entry once, so that a missing or damaged one is found now and not when it is needed.
-fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, String> {
+fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, LoadError> {
     let log_state = log.log_state();
     let mut window = Window::new(cache_bytes);
     window.vote = log_state.vote.as_ref().map(Vote::from);
@@ -282,32 +313,35 @@ fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, String> {
     if let Some(purged) = purged {
         window.purge(purged);
     }
+
     let mut next = purged.map_or(0, |id| id.index + 1);
     for item in log.read(0..u64::MAX) {
-        let (id, payload) = item.map_err(|e| e.to_string())?;
+        let (id, payload) = item?;
         if id.index != next {
-            return Err(format!(
-                "entry {next} is missing; the one after the gap is {}",
-                id.index
-            ));
+            return Err(LoadError::Gap {
+                missing: next,
+                found: id.index,
+            });
         }
-        let entry = payload.entry(LogId::from(&id)).map_err(|e| e.to_string())?;
+
+        let entry = payload.entry(LogId::from(&id))?;
         window.push(entry);
         next = id.index + 1;
         window.written_below(next);
     }
+
     let last = log_state.last.as_ref().map(LogId::from);
     if window.last != last {
-        return Err(format!(
-            "the entries end at {:?}, but the log's own mark is {last:?}",
-            window.last
-        ));
+        return Err(LoadError::WrongEnd {
+            found: window.last,
+            last,
+        });
     }
     if window.committed > last {
-        return Err(format!(
-            "entries up to {last:?} are there, but {:?} was committed",
-            window.committed
-        ));
+        return Err(LoadError::CommittedMissing {
+            last,
+            committed: window.committed,
+        });
     }
     Ok(window)
 }
@@ -356,9 +390,12 @@ impl LogReader {
         if part.on_disk.is_empty() {
             return Ok(part.entries);
         }
-        let (shared, on_disk) = (self.shared.clone(), part.on_disk.clone());
+
+        let shared = self.shared.clone();
+        let on_disk = part.on_disk.clone();
         let read = blocking::run(move || shared.read_engine(on_disk, bytes_max));
         let mut entries = read.await.map_err(io::Error::other)??;
+
         // Entries may have been purged meanwhile, which removes them at the start. A gap is never
         // passed on.
         let joins = entries
@@ -387,16 +424,11 @@ impl RaftLogReader<TypeConfig> for LogReader {
     /// it has closed, which would send the later entries as if they began at `start`.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start..end, self.shared.read_bytes_max).await?;
-        Ok(
-            if entries
-                .first()
-                .is_some_and(|first| first.log_id.index == start)
-            {
-                entries
-            } else {
-                Vec::new()
-            },
-        )
+        let first = entries.first().map(|first| first.log_id.index);
+        if first != Some(start) {
+            return Ok(Vec::new());
+        }
+        Ok(entries)
     }
 
     /// Reads in steps, so that a long range is never in memory as a whole.
@@ -421,6 +453,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
                         Err(e) => return Some((Err(e), (0..0, Vec::new().into_iter()))),
                     }
                 }
+
                 let entry: Entry = step.next()?;
                 range.start = entry.log_id.index + 1;
                 Some((Ok(entry), (range, step)))
@@ -473,7 +506,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         {
             let mut window = self.shared.window();
-            (window.vote, window.voted) = (Some(*vote), Some(Instant::now()));
+            window.vote = Some(*vote);
+            window.voted = Some(Instant::now());
         }
         self.complete(|to| Operation::Vote(vote.into(), to)).await
     }
@@ -485,6 +519,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let Some(committed) = committed else {
             return Ok(());
         };
+
         // A node that starts without a leader must know the members that it has applied.
         if self.shared.window().commit(committed) {
             self.shared.write_commit_mark();
@@ -507,6 +542,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .iter()
             .map(|entry| ((&entry.log_id).into(), DiskPayload::of(entry)))
             .collect();
+
         let committed = {
             let mut window = self.shared.window();
             for entry in entries {
@@ -514,20 +550,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             window.unwritten_mark.take()
         };
-        self.submit(Operation::Append(
-            Entries {
-                committed,
-                records,
-                bytes,
-            },
-            callback,
-        ))
+
+        let entries = NewEntries {
+            committed,
+            records,
+            bytes,
+        };
+        self.submit(Operation::Append(entries, callback))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         if self.shared.window().commits_after(last) {
             return Err(contradiction());
         }
+
         self.shared.window().truncate_after(last);
         // Truncations are rare, and this one must be durable at once: an installed snapshot may
         // follow, which is another file. If the snapshot survived a power cut and the truncation

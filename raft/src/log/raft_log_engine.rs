@@ -16,7 +16,8 @@ use raft_log::{RaftLog, Segment};
 use super::engine::{
     AfterFlush, Engine, Entries, FlushCompletion, FlushRest, LogState, Record, RecoveryError,
 };
-use super::record::{DiskLogId, DiskPayload, FlushCallback, RaftLogTypes};
+use super::raft_log_types::{FlushCallback, RaftLogTypes};
+use super::record::{DiskLogId, DiskPayload};
 use super::recovery;
 use crate::counters::LogCounters;
 use crate::settings::Limits;
@@ -59,10 +60,9 @@ impl RecentEntries {
     }
 
     fn file_is_full(&mut self) {
-        self.full_below = self
-            .entries
-            .back()
-            .map_or(self.full_below, |(last, _)| last.index + 1);
+        if let Some((last, _)) = self.entries.back() {
+            self.full_below = last.index + 1;
+        }
     }
 
     fn flush(&mut self) {
@@ -87,8 +87,10 @@ impl RaftLogEngine {
             offset: None,
             what,
         };
+
         let found = recovery::prepare(dir, durable)?;
         counters.cut(found.cut);
+
         let log = open(dir, limits.log_chunk_bytes).map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => fail(e),
             _ => damaged(e.to_string()),
@@ -118,35 +120,29 @@ impl Engine for RaftLogEngine {
     }
 
     fn write(&mut self, record: Record) -> io::Result<()> {
-        match record {
-            Record::Owner(owner) => self
-                .log
-                .save_user_data(Some(owner))
-                .map(|written| self.wrote(&written)),
-            Record::Vote(vote) => self.log.save_vote(vote).map(|written| self.wrote(&written)),
-            Record::Append(entries) => entries.into_iter().try_for_each(|(id, payload)| {
-                let written = self.log.append([(id, payload.clone())])?;
-                self.newest.entries.push_back((id, payload));
-                self.wrote(&written);
-                Ok(())
-            }),
+        let written = match record {
+            Record::Owner(owner) => self.log.save_user_data(Some(owner))?,
+            Record::Vote(vote) => self.log.save_vote(vote)?,
+            Record::Append(entries) => return self.append(entries),
             Record::TruncateFrom(index) => {
                 self.newest.truncate_from(index);
-                self.log.truncate(index).map(|written| self.wrote(&written))
+                self.log.truncate(index)?
             }
-            Record::PurgeUpto(upto) => self.log.purge(upto).map(|written| self.wrote(&written)),
-            Record::Committed(id) => self.log.commit(id).map(|written| self.wrote(&written)),
-        }
+            Record::PurgeUpto(upto) => self.log.purge(upto)?,
+            Record::Committed(id) => self.log.commit(id)?,
+        };
+        self.wrote(&written);
+        Ok(())
     }
 
     fn flush(&mut self, sync: bool) -> io::Result<FlushCompletion> {
         let (to, flushed) = sync_channel(1);
-        self.flush_then(sync, Box::new(move |outcome| drop(to.send(outcome))))();
+        let rest = self.flush_then(sync, Box::new(move |outcome| drop(to.send(outcome))));
+        rest();
+
         Ok(Box::new(move || {
-            flushed
-                .recv()
-                .expect("every flush has an outcome")
-                .map(drop)
+            flushed.recv().expect("every flush has an outcome")?;
+            Ok(())
         }))
     }
 
@@ -155,14 +151,13 @@ impl Engine for RaftLogEngine {
         #[cfg(test)]
         let sync = sync && !super::tests::power_cut::without_sync();
         self.newest.flush();
+
+        let callback = FlushCallback {
+            then: Some(then),
+            end: self.end,
+        };
         // This fails only if the thread has ended, which this callback or the next one reports.
-        if let Err(error) = self.log.flush(
-            sync,
-            Some(FlushCallback {
-                then: Some(then),
-                end: self.end,
-            }),
-        ) {
+        if let Err(error) = self.log.flush(sync, Some(callback)) {
             tracing::error!(%error, "the log's flush thread has ended");
         }
         Box::new(|| ())
@@ -176,6 +171,7 @@ impl Engine for RaftLogEngine {
             .map_or(0, |purged| purged.index + 1);
         let start = range.start.max(purged);
         let end = range.end.max(start);
+
         // The entries in memory are the end of the log, without a gap.
         let in_memory = self
             .newest
@@ -187,11 +183,8 @@ impl Engine for RaftLogEngine {
             .newest
             .entries
             .range(self.newest.position(in_memory)..self.newest.position(end));
-        Box::new(
-            self.log
-                .read(start, in_memory)
-                .chain(newest.cloned().map(Ok)),
-        )
+        let in_files = self.log.read(start, in_memory);
+        Box::new(in_files.chain(newest.cloned().map(Ok)))
     }
 
     fn end(&self) -> u64 {
@@ -204,6 +197,15 @@ impl Engine for RaftLogEngine {
 }
 
 impl RaftLogEngine {
+    fn append(&mut self, entries: Vec<(DiskLogId, DiskPayload)>) -> io::Result<()> {
+        for (id, payload) in entries {
+            let written = self.log.append([(id, payload.clone())])?;
+            self.newest.entries.push_back((id, payload));
+            self.wrote(&written);
+        }
+        Ok(())
+    }
+
     /// Counts a record. If its segment does not begin at the known end, a new file has begun, and
     /// the segment is the first one of that file.
     fn wrote(&mut self, written: &Segment) {
@@ -219,6 +221,7 @@ fn open(dir: &Path, chunk_bytes: usize) -> io::Result<RaftLog<RaftLogTypes>> {
     let dir = dir
         .to_str()
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path is not UTF-8"))?;
+
     let mut config = raft_log::Config::new(dir);
     config.wal.chunk_max_size = Some(chunk_bytes);
     // The writer gathers records, and flushes them together.
@@ -230,5 +233,6 @@ fn open(dir: &Path, chunk_bytes: usize) -> io::Result<RaftLog<RaftLogTypes>> {
     // The window is the cache. The engine keeps the entries of its newest file in any case.
     config.log_cache_max_items = Some(0);
     config.log_cache_capacity = Some(0);
+
     RaftLog::open(Arc::new(config))
 }

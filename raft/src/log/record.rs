@@ -11,7 +11,6 @@ use openraft::EntryPayload;
 use openraft::vote::RaftLeaderId;
 use raft_log::codeq::{Decode, Encode};
 
-use super::engine::AfterFlush;
 use crate::entry::{Data, Entry, LeaderId, LogId, Vote};
 use crate::layout::{self, HasLayout};
 
@@ -29,47 +28,10 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// Types of the log, as `raft-log` needs them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct RaftLogTypes;
-
-impl raft_log::Types for RaftLogTypes {
-    type LogId = DiskLogId;
-    type LogPayload = DiskPayload;
-    type Vote = DiskVote;
-    type Callback = FlushCallback;
-    type UserData = Owner;
-
-    fn log_index(log_id: &DiskLogId) -> u64 {
-        log_id.index
-    }
-
-    fn payload_size(payload: &DiskPayload) -> u64 {
-        payload.data.len() as u64
-    }
-}
-
-/// Callback of a flush, called once when the data is on disk or will never be.
-pub(super) struct FlushCallback {
-    pub(super) then: Option<AfterFlush>,
-    /// End of the log that the flush reaches.
-    pub(super) end: u64,
-}
-
-impl raft_log::Callback for FlushCallback {
-    fn send(mut self, outcome: io::Result<()>) {
-        if let Some(then) = self.then.take() {
-            then(outcome.map(|()| self.end));
-        }
-    }
-}
-
-impl Drop for FlushCallback {
-    fn drop(&mut self) {
-        if let Some(then) = self.then.take() {
-            then(Err(io::Error::other("the log's flush thread ended")));
-        }
-    }
+/// Big-endian number at an offset.
+pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    let word = bytes[at..at + 8].try_into();
+    u64::from_be_bytes(word.expect("a slice of eight bytes"))
 }
 
 /// Log id on disk. Sorts as openraft's log ids do.
@@ -163,16 +125,9 @@ impl Decode for DiskVote {
     fn decode<R: io::Read>(mut from: R) -> io::Result<DiskVote> {
         let mut bytes = [0; VOTE_BYTES];
         from.read_exact(&mut bytes)?;
-        let word = |at: usize| {
-            u64::from_be_bytes(
-                bytes[at..at + 8]
-                    .try_into()
-                    .expect("a slice of eight bytes"),
-            )
-        };
         Ok(DiskVote {
-            term: word(0),
-            node: word(8),
+            term: u64_at(&bytes, 0),
+            node: u64_at(&bytes, 8),
             committed: bytes[16] != 0,
         })
     }
@@ -199,16 +154,9 @@ impl Decode for Owner {
     fn decode<R: io::Read>(mut from: R) -> io::Result<Owner> {
         let mut bytes = [0; 16];
         from.read_exact(&mut bytes)?;
-        let word = |at: usize| {
-            u64::from_be_bytes(
-                bytes[at..at + 8]
-                    .try_into()
-                    .expect("a slice of eight bytes"),
-            )
-        };
         Ok(Owner {
-            id: word(0),
-            nonce: word(8),
+            id: u64_at(&bytes, 0),
+            nonce: u64_at(&bytes, 8),
         })
     }
 }
@@ -243,7 +191,6 @@ impl DiskPayload {
     }
 
     /// Length of the data in bytes.
-    #[cfg(feature = "simulation")]
     pub(super) fn bytes(&self) -> u64 {
         self.data.len() as u64
     }
@@ -292,11 +239,13 @@ impl Encode for DiskPayload {
                     "an entry is too long for the log",
                 )
             })?;
+
         let mut head = [0; HEAD_BYTES];
         head[0] = self.kind;
         head[1..5].copy_from_slice(&length.to_be_bytes());
         let sum = crc32fast::hash(&head[..5]);
         head[5..].copy_from_slice(&sum.to_be_bytes());
+
         to.write_all(&head)?;
         to.write_all(&self.data)?;
         Ok(HEAD_BYTES + self.data.len())
@@ -309,6 +258,7 @@ impl Decode for DiskPayload {
         from.read_exact(&mut head)?;
         let length = length_in_head(&head)
             .ok_or_else(|| damaged("the head of an entry is damaged".to_owned()))?;
+
         let mut data = vec![0; length as usize];
         from.read_exact(&mut data)?;
         Ok(DiskPayload {

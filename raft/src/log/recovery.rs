@@ -30,14 +30,21 @@ use raft_log::{RaftLogAction, RaftLogRecord};
 use tracing::warn;
 
 use super::engine::RecoveryError;
-use super::record::{
-    DiskLogId, DiskPayload, HEAD_BYTES, LOG_ID_BYTES, RaftLogTypes, VOTE_BYTES, length_in_head,
-};
+use super::raft_log_types::RaftLogTypes;
+use super::record::{DiskLogId, DiskPayload, HEAD_BYTES, LOG_ID_BYTES, VOTE_BYTES, length_in_head};
 
 const TYPE_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 8;
 const SECTOR_BYTES: usize = 512;
+/// Number of record types of `raft-log`.
 const TYPES: u32 = 6;
+
+const SAVE_VOTE: u32 = 0;
+const APPEND: u32 = 1;
+const COMMIT: u32 = 2;
+const TRUNCATE_AFTER: u32 = 3;
+const PURGE_UPTO: u32 = 4;
+const CHECKPOINT: u32 = 5;
 
 /// Findings in the log files.
 #[derive(Default)]
@@ -57,8 +64,9 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
         path: dir.to_owned(),
         source,
     };
+
     let mut files = chunks(dir).map_err(in_dir)?;
-    let mut unbegun = Vec::new();
+    let mut without_records = Vec::new();
     let mut found = RecoveredLog::default();
     while let Some(file) = files.last() {
         let in_file = |source| RecoveryError::Io {
@@ -71,9 +79,10 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
         if intact == 0 {
             // A file without its first record was just being created. The one before it is the
             // newest that counts.
-            unbegun.extend(files.pop());
+            without_records.push(files.pop().expect("this file is the last one"));
             continue;
         }
+
         let end = start(file).unwrap_or_default() + intact as u64;
         found.end = end;
         if Some(end) < durable {
@@ -87,6 +96,7 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
                 what,
             });
         }
+
         if intact < bytes.len() {
             warn!(file = %file.display(), offset = intact, bytes = bytes.len() - intact, "cut a torn write off the log");
         }
@@ -96,7 +106,8 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
             .map_err(in_file)?;
         break;
     }
-    joined(&files)?;
+
+    check_contiguous(&files)?;
     if files.is_empty() && durable.is_some() {
         let what = "the log files of this node are gone".to_owned();
         return Err(RecoveryError::Damaged {
@@ -105,9 +116,11 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
             what,
         });
     }
-    for file in unbegun {
+
+    for file in without_records {
         std::fs::remove_file(&file).map_err(|source| RecoveryError::Io { path: file, source })?;
     }
+
     if let [.., older, _newest] = files.as_slice() {
         let synced = File::open(older).and_then(|file| file.sync_all());
         synced.map_err(|source| RecoveryError::Io {
@@ -122,7 +135,7 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
 }
 
 /// Checks that every file begins where the one before it ends.
-fn joined(files: &[PathBuf]) -> Result<(), RecoveryError> {
+fn check_contiguous(files: &[PathBuf]) -> Result<(), RecoveryError> {
     for pair in files.windows(2) {
         let [file, next] = pair else { continue };
         let length = file
@@ -158,6 +171,7 @@ pub(super) fn chunks(dir: &Path) -> io::Result<Vec<PathBuf>> {
             files.push(path);
         }
     }
+
     // The names contain zero-padded offsets, so they sort as the offsets do.
     files.sort();
     Ok(files)
@@ -172,32 +186,30 @@ pub(super) fn readable(
 ) -> Result<usize, RecoveryError> {
     let mut at = 0;
     while at < bytes.len() {
-        match record_at(&bytes[at..]) {
-            Ok((record, length)) => {
-                at += length;
-                match record {
-                    RaftLogRecord::Action(RaftLogAction::Append(id, payload)) => {
-                        entries.push_back((id, payload));
-                    }
-                    RaftLogRecord::Action(RaftLogAction::TruncateAfter(keep)) => {
-                        let remains =
-                            |id: &DiskLogId| keep.is_some_and(|keep| id.index <= keep.index);
-                        entries.truncate(entries.partition_point(|(id, _)| remains(id)));
-                    }
-                    _ => {}
-                }
+        let (record, length) = match record_at(&bytes[at..]) {
+            Ok(found) => found,
+            Err(error) => {
+                let Some(why) = damage(bytes, at) else {
+                    return Ok(at);
+                };
+                return Err(RecoveryError::Damaged {
+                    file: file.to_owned(),
+                    offset: Some(at as u64),
+                    what: format!("{error}; {why}"),
+                });
             }
-            Err(what) => match damage(bytes, at) {
-                None => return Ok(at),
-                Some(why) => {
-                    let what = format!("{what}; {why}");
-                    return Err(RecoveryError::Damaged {
-                        file: file.to_owned(),
-                        offset: Some(at as u64),
-                        what,
-                    });
-                }
-            },
+        };
+
+        at += length;
+        match record {
+            RaftLogRecord::Action(RaftLogAction::Append(id, payload)) => {
+                entries.push_back((id, payload));
+            }
+            RaftLogRecord::Action(RaftLogAction::TruncateAfter(keep)) => {
+                let remains = |id: &DiskLogId| keep.is_some_and(|keep| id.index <= keep.index);
+                entries.truncate(entries.partition_point(|(id, _)| remains(id)));
+            }
+            _ => {}
         }
     }
     Ok(at)
@@ -221,6 +233,7 @@ fn damage(bytes: &[u8], at: usize) -> Option<&'static str> {
         Extent::CutShort => (at + 1, bytes.len(), true),
         Extent::Unknown => (at + 1, bytes.len(), false),
     };
+
     if (resume..bytes.len()).any(|from| is_record(&bytes[from..])) {
         return Some("readable records follow it");
     }
@@ -252,10 +265,11 @@ fn extent(rest: &[u8]) -> Extent {
         return Extent::CutShort;
     };
     let kind = u32::from_be_bytes(kind.try_into().expect("four bytes were split off"));
+
     let fixed = |length: usize| Extent::Fixed(TYPE_BYTES + length + CHECKSUM_BYTES);
     match kind {
-        0 => fixed(VOTE_BYTES),
-        1 => match body.get(LOG_ID_BYTES..LOG_ID_BYTES + HEAD_BYTES) {
+        SAVE_VOTE => fixed(VOTE_BYTES),
+        APPEND => match body.get(LOG_ID_BYTES..LOG_ID_BYTES + HEAD_BYTES) {
             None => Extent::CutShort,
             Some(head) => {
                 match length_in_head(head.try_into().expect("the range has the size of a head")) {
@@ -266,14 +280,14 @@ fn extent(rest: &[u8]) -> Extent {
                 }
             }
         },
-        2 | 4 => fixed(LOG_ID_BYTES),
-        3 => match body.first() {
+        COMMIT | PURGE_UPTO => fixed(LOG_ID_BYTES),
+        TRUNCATE_AFTER => match body.first() {
             None => Extent::CutShort,
             Some(0) => fixed(1),
             Some(1) => fixed(1 + LOG_ID_BYTES),
             Some(_) => Extent::Unknown,
         },
-        5 => checkpoint_extent(body),
+        CHECKPOINT => checkpoint_extent(body),
         _ => Extent::Unknown,
     }
 }

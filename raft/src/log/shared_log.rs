@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::engine::Engine;
+use super::operation::Operation;
 use super::window::{Window, cost};
-use super::writer::Operation;
 use crate::counters::LogCounters;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::entry::{Entry, LogId};
 
 /// State that the users of the log share with its writer thread.
@@ -24,7 +24,7 @@ pub(super) struct SharedLog {
     /// Queue of the writer, which only the store and the closer keep open.
     pub(super) operations: WeakUnboundedSender<Operation>,
     pub(super) counters: Arc<LogCounters>,
-    pub(super) space: Arc<Headroom>,
+    pub(super) space: Arc<SpaceMonitor>,
     pub(super) read_bytes_max: usize,
 }
 
@@ -39,8 +39,8 @@ impl SharedLog {
     /// ahead of later operations.
     pub(super) fn write_commit_mark(&self) {
         let mut window = self.window();
-        if let Some((mark, operations)) =
-            window.unwritten_mark.take().zip(self.operations.upgrade())
+        if let Some(mark) = window.unwritten_mark.take()
+            && let Some(operations) = self.operations.upgrade()
         {
             // A closed log needs no mark.
             let _ = operations.send(Operation::Committed(mark));
@@ -60,6 +60,7 @@ impl SharedLog {
         let log = engine
             .as_ref()
             .ok_or_else(|| io::Error::other("the log is closed"))?;
+
         let mut entries = Vec::new();
         let mut bytes = 0;
         for item in log.read(range) {

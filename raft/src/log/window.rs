@@ -75,6 +75,7 @@ impl Window {
             entry.log_id.index,
             "entries have no gap"
         );
+
         self.bytes += cost(&entry);
         self.last = Some(entry.log_id);
         if matches!(entry.payload, EntryPayload::Membership(_)) {
@@ -120,6 +121,7 @@ impl Window {
             let entry = self.entries.pop_back().expect("it was there a moment ago");
             self.bytes -= cost(&entry);
         }
+
         if self.entries.is_empty() {
             self.first = self.first.min(next);
         }
@@ -134,6 +136,7 @@ impl Window {
         if self.purged >= Some(upto) {
             return;
         }
+
         self.purged = Some(upto);
         while self
             .entries
@@ -144,6 +147,7 @@ impl Window {
             self.bytes -= cost(&entry);
             self.first += 1;
         }
+
         self.first = self.first.max(upto.index + 1);
         self.written = self.written.max(upto.index + 1);
         if Window::next_after(self.last.as_ref()) <= upto.index + 1 {
@@ -162,9 +166,11 @@ impl Window {
                 entries: Vec::new(),
             };
         }
+
         let on_disk = start..end.min(self.first).max(start);
         let from = (start.max(self.first) - self.first) as usize;
         let to = (end.max(self.first) - self.first) as usize;
+
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
             let first = bytes == 0;

@@ -18,41 +18,18 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::oneshot;
 use tracing::error;
 
-use super::end::DurableEnd;
+use super::end_mark::EndMark;
 use super::engine::{Engine, FlushRest, Record};
-use super::record::{DiskLogId, DiskPayload, DiskVote};
+use super::operation::{Operation, OutcomeSender};
+use super::record::DiskLogId;
 use super::shared_log::SharedLog;
-use crate::disk::failure::of_disk;
+use crate::disk::failure::disk_failure;
 use crate::entry::TypeConfig;
 
 /// Maximum number of operations in one flush, so that no flush grows without bound.
 const BATCH_OPERATIONS_MAX: usize = 4096;
 /// Maximum number of bytes in one flush, for the same reason.
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Sender for the outcome of one operation.
-type OutcomeSender = oneshot::Sender<io::Result<()>>;
-
-pub(super) enum Operation {
-    Vote(DiskVote, OutcomeSender),
-    Append(Entries, IOFlushed<TypeConfig>),
-    TruncateAfter(Option<DiskLogId>, OutcomeSender),
-    Purge(DiskLogId),
-    Committed(DiskLogId),
-    /// Closes the engine. Dropping every sender does the same.
-    Close,
-    /// Stalls the disk until the other end is dropped.
-    #[cfg(test)]
-    Stall(Receiver<()>),
-}
-
-/// Entries to append.
-pub(super) struct Entries {
-    /// Commit mark that precedes them, and shares their write.
-    pub(super) committed: Option<DiskLogId>,
-    pub(super) records: Vec<(DiskLogId, DiskPayload)>,
-    pub(super) bytes: usize,
-}
 
 /// Caller that waits until a batch is on disk.
 enum FlushWaiter {
@@ -62,7 +39,7 @@ enum FlushWaiter {
 
 impl FlushWaiter {
     fn answer(self, outcome: &io::Result<()>) {
-        let outcome = outcome.as_ref().map_err(copy).copied();
+        let outcome = outcome.as_ref().map_err(copy_error).copied();
         match self {
             // A caller that has gone belonged to a replica that is shutting down.
             FlushWaiter::Caller(to) => {
@@ -78,21 +55,25 @@ impl FlushWaiter {
 pub(super) fn spawn(
     shared: Arc<SharedLog>,
     queue: UnboundedReceiver<Operation>,
-    durable: DurableEnd,
+    end_mark: EndMark,
     closed: oneshot::Sender<()>,
 ) -> io::Result<()> {
-    let flushes = sync_channel(1);
-    flushes
-        .0
-        .send((durable, Ok(())))
-        .expect("the receiver is here");
+    // The first flush finds the end mark as if an earlier one had returned it.
+    let (ended_sender, ended) = sync_channel(1);
+    let initial = EndedFlush {
+        end_mark,
+        outcome: Ok(()),
+    };
+    ended_sender.send(initial).expect("the receiver is here");
     let writer = Writer {
         shared: shared.clone(),
         queue,
-        flushes,
+        ended_sender,
+        ended,
         failure: None,
         written: 0,
     };
+
     #[cfg(feature = "simulation")]
     if crate::blocking::is_simulated() {
         tokio::spawn(async move {
@@ -101,6 +82,7 @@ pub(super) fn spawn(
         });
         return Ok(());
     }
+
     std::thread::Builder::new()
         .name("raft-log".to_owned())
         .spawn(move || {
@@ -123,17 +105,29 @@ fn close(shared: &SharedLog, closed: oneshot::Sender<()>) {
         // Closing syncs the rest, and releases the lock of the directory.
         drop(engine);
     }
+
     let _ = closed.send(());
 }
 
 /// End mark of the log, with the outcome of the flush that has had it.
-type EndedFlush = (DurableEnd, io::Result<()>);
+struct EndedFlush {
+    end_mark: EndMark,
+    outcome: io::Result<()>,
+}
+
+/// A flush that has begun.
+struct StartedFlush {
+    rest: FlushRest,
+    /// Whether more operations may follow.
+    goes_on: bool,
+}
 
 struct Writer {
     shared: Arc<SharedLog>,
     queue: UnboundedReceiver<Operation>,
     /// Each flush takes the end mark and returns it here, so the next one begins after it.
-    flushes: (SyncSender<EndedFlush>, Receiver<EndedFlush>),
+    ended_sender: SyncSender<EndedFlush>,
+    ended: Receiver<EndedFlush>,
     /// Error that has ended this log, and answers every further operation.
     failure: Option<io::Error>,
     /// The engine has every entry below this index.
@@ -154,7 +148,7 @@ struct Batch {
 struct BatchFlush {
     shared: Arc<SharedLog>,
     batch: Batch,
-    durable: DurableEnd,
+    end_mark: EndMark,
     on_disk: u64,
     written: u64,
     at: Instant,
@@ -169,22 +163,22 @@ impl BatchFlush {
         if let Err(e) = &outcome {
             fail(&self.shared, e);
         }
+
         for waiting in self.batch.waiting {
             waiting.answer(&outcome);
         }
-        (self.durable, outcome)
+        EndedFlush {
+            end_mark: self.end_mark,
+            outcome,
+        }
     }
 
     fn record(&mut self, end: u64) -> io::Result<()> {
         if self.batch.must_sync {
-            self.durable.reached(end)?;
-            self.shared
-                .counters
-                .flush
-                .measured(self.waited_since.elapsed());
-            self.shared
-                .counters
-                .synced(self.at.elapsed(), self.batch.entries, self.on_disk);
+            self.end_mark.reached(end)?;
+            let counters = &self.shared.counters;
+            counters.flush.measured(self.waited_since.elapsed());
+            counters.synced(self.at.elapsed(), self.batch.entries, self.on_disk);
         }
         self.shared.window().written_below(self.written);
         Ok(())
@@ -193,17 +187,17 @@ impl BatchFlush {
 
 fn fail(shared: &SharedLog, error: &io::Error) {
     error!(dir = %shared.dir.display(), %error, "the log can't be written; this node must end");
-    shared.counters.fail(&of_disk(&shared.dir, error));
+    shared.counters.fail(&disk_failure(&shared.dir, error));
 }
 
-fn copy(error: &io::Error) -> io::Error {
+fn copy_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
 impl Writer {
     fn run(mut self) {
         while let Some(first) = self.next() {
-            let (rest, goes_on) = self.begin(first);
+            let StartedFlush { rest, goes_on } = self.begin(first);
             rest();
             if !goes_on {
                 break;
@@ -211,6 +205,7 @@ impl Writer {
             // Also under load, so that the work left for `tidy` does not grow.
             self.tidy();
         }
+
         // A failure is reported already.
         let _ = self.last_flush();
     }
@@ -220,7 +215,7 @@ impl Writer {
     async fn run_simulated(mut self) {
         let disk = super::memory::Disk::below(&self.shared.dir);
         while let Some(first) = self.queue.recv().await {
-            let (rest, goes_on) = self.begin(first);
+            let StartedFlush { rest, goes_on } = self.begin(first);
             disk.work().await;
             rest();
             if !goes_on {
@@ -249,46 +244,54 @@ impl Writer {
             .engine
             .lock()
             .expect("the engine's lock is never poisoned");
-        let Some(log) = engine
-            .as_mut()
-            .filter(|_| self.shared.counters.failure().is_none())
-        else {
+        let Some(log) = engine.as_mut() else {
             return false;
         };
-        log.tidy().unwrap_or_else(|error| {
-            fail(&self.shared, &error);
-            self.failure = Some(error);
-            false
-        })
+        if self.shared.counters.failure().is_some() {
+            return false;
+        }
+
+        match log.tidy() {
+            Ok(has_more) => has_more,
+            Err(error) => {
+                fail(&self.shared, &error);
+                self.failure = Some(error);
+                false
+            }
+        }
     }
 
     /// Waits for the end of the latest flush, and takes the end mark from it.
-    fn last_flush(&mut self) -> io::Result<DurableEnd> {
+    fn last_flush(&mut self) -> io::Result<EndMark> {
         if let Some(error) = &self.failure {
-            return Err(copy(error));
+            return Err(copy_error(error));
         }
-        let (durable, outcome) = self
-            .flushes
-            .1
-            .recv()
-            .expect("the writer has a sender itself");
-        self.failure = outcome.as_ref().err().map(copy);
-        outcome.map(|()| durable)
+
+        let EndedFlush { end_mark, outcome } =
+            self.ended.recv().expect("the writer has a sender itself");
+        self.failure = outcome.as_ref().err().map(copy_error);
+        outcome.map(|()| end_mark)
     }
 
-    /// Writes the operations that have arrived, and begins to flush them. Returns the rest of that
-    /// flush, and whether more operations may follow.
-    fn begin(&mut self, first: Operation) -> (FlushRest, bool) {
-        let durable = match self.last_flush() {
-            Ok(durable) => durable,
-            Err(error) => return (Box::new(|| ()), refuse(first, &error)),
+    /// Writes the operations that have arrived, and begins to flush them.
+    fn begin(&mut self, first: Operation) -> StartedFlush {
+        let end_mark = match self.last_flush() {
+            Ok(end_mark) => end_mark,
+            Err(error) => {
+                return StartedFlush {
+                    rest: Box::new(|| ()),
+                    goes_on: refuse(first, &error),
+                };
+            }
         };
+
         let shared = self.shared.clone();
         // Entries wait here until there is space for them. No lock is held meanwhile.
         let room = match &first {
             Operation::Append(entries, _) => shared.space.wait_for_log_room(entries.bytes as u64),
             _ => shared.space.log_room(),
         };
+
         let mut engine = shared
             .engine
             .lock()
@@ -296,12 +299,16 @@ impl Writer {
         let log = engine
             .as_mut()
             .expect("the engine is closed after the writer has ended");
-        let (mut batch, mut next, mut failed) = (Batch::default(), Some(first), Ok(()));
+
+        let mut batch = Batch::default();
+        let mut next = Some(first);
+        let mut outcome = Ok(());
         while let Some(operation) = next {
             // After an error the rest of the batch is only collected, so that everyone gets an
             // answer.
             let written = self.write_one(log.as_mut(), operation, &mut batch);
-            failed = failed.and(written);
+            outcome = outcome.and(written);
+
             let bytes_max = (BATCH_BYTES_MAX as u64).min(room);
             let full = batch.operations >= BATCH_OPERATIONS_MAX
                 || batch.bytes as u64 >= bytes_max
@@ -312,24 +319,27 @@ impl Writer {
                 self.queue.try_recv().ok()
             };
         }
-        let (must_sync, goes_on, ended) = (batch.must_sync, !batch.close, self.flushes.0.clone());
-        let (at, waited_since) = (Instant::now(), tokio::time::Instant::now());
-        let (on_disk, written) = (log.on_disk_bytes(), self.written);
+
+        let must_sync = batch.must_sync;
+        let goes_on = !batch.close;
         let flush = BatchFlush {
             shared: shared.clone(),
             batch,
-            durable,
-            on_disk,
-            written,
-            at,
-            waited_since,
+            end_mark,
+            at: Instant::now(),
+            waited_since: tokio::time::Instant::now(),
+            on_disk: log.on_disk_bytes(),
+            written: self.written,
         };
+
+        let ended = self.ended_sender.clone();
         // The writer waits for this flush before it ends.
         let settle = move |flushed| drop(ended.send(flush.settle(flushed)));
-        match failed {
-            Ok(()) => (log.flush_then(must_sync, Box::new(settle)), goes_on),
-            Err(error) => (Box::new(move || settle(Err(error))), goes_on),
-        }
+        let rest = match outcome {
+            Ok(()) => log.flush_then(must_sync, Box::new(settle)),
+            Err(error) => Box::new(move || settle(Err(error))),
+        };
+        StartedFlush { rest, goes_on }
     }
 
     fn write_one(
@@ -345,21 +355,15 @@ impl Writer {
                 batch.must_sync = true;
                 log.write(Record::Vote(vote))?;
             }
-            Operation::Append(
-                Entries {
-                    committed,
-                    records,
-                    bytes,
-                },
-                callback,
-            ) => {
+            Operation::Append(entries, callback) => {
                 batch.waiting.push(FlushWaiter::Append(callback));
                 batch.must_sync = true;
-                batch.bytes += bytes;
-                batch.entries += records.len() as u64;
-                let next = records.last().map(|(id, _)| id.index + 1);
-                mark_committed(log, committed)?;
-                log.write(Record::Append(records))?;
+                batch.bytes += entries.bytes;
+                batch.entries += entries.records.len() as u64;
+
+                let next = entries.records.last().map(|(id, _)| id.index + 1);
+                mark_committed(log, entries.committed)?;
+                log.write(Record::Append(entries.records))?;
                 self.written = next.unwrap_or(self.written);
             }
             Operation::TruncateAfter(keep, to) => {
@@ -392,7 +396,7 @@ impl Writer {
 
 /// Answers an operation with the error that ended the log. Returns whether there may be more.
 fn refuse(operation: Operation, error: &io::Error) -> bool {
-    let failed = Err(copy(error));
+    let failed = Err(copy_error(error));
     match operation {
         Operation::Vote(_, to) | Operation::TruncateAfter(_, to) => {
             FlushWaiter::Caller(to).answer(&failed)
@@ -409,8 +413,13 @@ fn refuse(operation: Operation, error: &io::Error) -> bool {
 /// Writes the commit mark, up to which a restart applies entries. It must not run ahead of them.
 fn mark_committed(log: &mut dyn Engine, mark: Option<DiskLogId>) -> io::Result<()> {
     let log_state = log.log_state();
-    let mark = mark.filter(|_| mark <= log_state.last && mark > log_state.committed);
-    mark.map_or(Ok(()), |id| log.write(Record::Committed(id)))
+    if let Some(id) = mark
+        && mark <= log_state.last
+        && mark > log_state.committed
+    {
+        log.write(Record::Committed(id))?;
+    }
+    Ok(())
 }
 
 fn next_index(id: Option<DiskLogId>) -> u64 {
@@ -437,6 +446,7 @@ fn purge(log: &mut dyn Engine, upto: DiskLogId) -> io::Result<()> {
     if leftover {
         truncate_after(log, log_state.committed.max(log_state.purged))?;
     }
+
     if Some(upto.index) > log_state.purged.map(|purged| purged.index) {
         log.write(Record::PurgeUpto(upto))?;
     }

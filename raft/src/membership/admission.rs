@@ -92,15 +92,19 @@ impl Admissions {
         nonce: u64,
         node: &Announcement,
     ) -> Result<Admission, Admission> {
-        let (group, history) = (self.members.membership(), self.members.progress.history());
+        let group = self.members.membership();
+        let history = self.members.progress.history();
         if history.cluster_id == 0 {
             return Err(pending("the cluster is being founded"));
         }
-        match (group.get_node(&id), history.directories.get(&id)) {
-            _ if ![0, history.cluster_id].contains(&node.cluster_id) => Err(pending(format_args!(
+        if node.cluster_id != 0 && node.cluster_id != history.cluster_id {
+            return Err(pending(format_args!(
                 "its data directory belongs to cluster {:016x}, and the leader to {:016x}; if that one is to go on, empty the directory",
                 node.cluster_id, history.cluster_id
-            ))),
+            )));
+        }
+
+        match (group.get_node(&id), history.directories.get(&id)) {
             (Some(record), _) if record.nonce == nonce => {
                 self.update_addresses(id, record, node).await?;
                 self.offer_vote(id, &group, node).await
@@ -130,6 +134,7 @@ impl Admissions {
             self.members.remove_former(former, id, peer).await?;
             warn!(former, id, %peer, "a node has returned with an empty data directory, and replaces the former member");
         }
+
         self.members.add(id, peer).await?;
         Ok(pending("it is a learner now, and catches up"))
     }
@@ -152,6 +157,7 @@ impl Admissions {
         if !self.autopilot {
             return Ok(Admission::Spare);
         }
+
         let is_learner =
             |other: &NodeId| group.get_node(other).is_some() && !voters.contains(other);
         let mut steady: Vec<NodeId> = self
@@ -164,10 +170,14 @@ impl Admissions {
                 "it is a learner, and gets a vote when it keeps up and has disk space",
             ));
         }
+
+        // The number of voters must be odd afterwards.
         let wanted = 1 + voters.len() % 2;
         if steady.len() < wanted {
             return Ok(Admission::Spare);
         }
+
+        // The applicant comes first, so that it is among the promoted learners.
         steady.sort_by_key(|other| *other != id);
         self.members
             .promote_together(steady[..wanted].iter().copied().collect(), &voters)
@@ -182,15 +192,15 @@ impl Admissions {
             .candidates
             .lock()
             .expect("nothing panics while it holds the candidates");
+
         candidates.retain(|_, candidate| candidate.asked.elapsed() < CANDIDATE_FOR);
-        candidates
-            .entry(applicant)
-            .or_insert(Candidate {
-                since: now,
-                asked: now,
-            })
-            .asked = now;
+        let candidate = candidates.entry(applicant).or_insert(Candidate {
+            since: now,
+            asked: now,
+        });
+        candidate.asked = now;
         candidates.retain(|id, _| self.members.keeps_up(*id));
+
         candidates
             .iter()
             .filter(|(_, candidate)| candidate.since.elapsed() >= STEADY_FOR)
@@ -219,17 +229,20 @@ impl Admissions {
         if record.addresses == node.addresses {
             return Ok(());
         }
+
         let local = &self.members.local;
         if id != local.id {
             self.verify_move(id, record, node).await?;
         } else if node.process != local.process {
             return Err(Admission::Twin(local.advertise.peer.clone()));
         }
+
         let moved = MemberRecord {
             addresses: node.addresses.clone(),
             nonce: record.nonce,
         };
-        Ok(self.members.set_record(id, moved).await.map(drop)?)
+        self.members.set_record(id, moved).await?;
+        Ok(())
     }
 
     /// Lets a member that does not lead reach one that has moved, so that they can elect a leader.
@@ -252,12 +265,14 @@ impl Admissions {
         record: &MemberRecord,
         node: &Announcement,
     ) -> Result<(), Admission> {
-        let (old, new) = (&record.addresses.peer, &node.addresses.peer);
+        let old = &record.addresses.peer;
+        let new = &node.addresses.peer;
         let process_at = async |address: &str| match self.members.identify(id, address).await? {
             JoinAnswer::Stored { nonce, process, .. } if nonce == record.nonce => Ok(Some(process)),
             JoinAnswer::Waiting { nonce, .. } if nonce == record.nonce => Ok(Some(node.process)),
             _ => Ok::<_, ChangeError>(None),
         };
+
         let (at_old, at_new) = tokio::join!(process_at(old), process_at(new));
         let at_old = at_old.ok().flatten();
         if at_old.is_some_and(|process| process != node.process) {
@@ -266,6 +281,7 @@ impl Admissions {
         if at_new? != Some(node.process) {
             return Err(pending(format_args!("another node answers at {new}")));
         }
+
         let book = &self.members.local.addresses;
         if at_old.is_none()
             && book.of(id).as_ref() != Some(new)
@@ -275,6 +291,7 @@ impl Admissions {
                 "its data directory lacks entries that node {id} has acknowledged at {old}, so it is an old copy; empty it"
             )));
         }
+
         book.announce(id, new);
         Ok(())
     }

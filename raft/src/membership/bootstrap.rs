@@ -91,6 +91,7 @@ impl Bootstrap {
         if before == standing || before == Standing::Removed || stays_old_copy {
             return;
         }
+
         match &standing {
             Standing::ShutOut(why) | Standing::OldCopy(why) => {
                 error!(
@@ -130,20 +131,21 @@ impl Bootstrap {
     ) -> io::Result<FoundingAnswer> {
         if !raft.is_initialized().await.map_err(io::Error::other)? {
             let founders = self.founder_ids();
-            return Ok(if founders == request.founders {
-                FoundingAnswer::Empty {
-                    nonce: self.local.nonce,
-                    addresses: self.local.advertise.clone(),
-                }
-            } else {
-                FoundingAnswer::OtherFounders { founders }
+            if founders != request.founders {
+                return Ok(FoundingAnswer::OtherFounders { founders });
+            }
+            return Ok(FoundingAnswer::Empty {
+                nonce: self.local.nonce,
+                addresses: self.local.advertise.clone(),
             });
         }
+
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
         if metrics.membership_config.nodes().next().is_none() {
             return Ok(FoundingAnswer::Underway);
         }
+
         let record = metrics.membership_config.get_node(&hello.from);
         Ok(FoundingAnswer::Founded {
             is_member: record.is_some_and(|record| record.nonce == hello.from_nonce),
@@ -156,8 +158,11 @@ impl Bootstrap {
         raft: &OpenRaft,
         cluster_id: u64,
     ) -> io::Result<JoinAnswer> {
-        let (nonce, addresses) = (self.local.nonce, self.local.advertise.clone());
-        Ok(if raft.is_initialized().await.map_err(io::Error::other)? {
+        let nonce = self.local.nonce;
+        let addresses = self.local.advertise.clone();
+        let is_initialized = raft.is_initialized().await.map_err(io::Error::other)?;
+
+        Ok(if is_initialized {
             JoinAnswer::Stored {
                 nonce,
                 process: self.local.process,
@@ -193,10 +198,12 @@ impl Bootstrap {
                 Ok(false) => {}
                 Err(_stopped) => return,
             }
+
             if !self.founders.is_empty() {
                 let answers = self.query_founders(links).await;
                 self.act_on(raft, &answers).await;
             }
+
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
@@ -210,6 +217,7 @@ impl Bootstrap {
         let request = &FoundingMessage {
             founders: self.founder_ids(),
         };
+
         let answers = others.map(|(id, addresses)| {
             let to = Destination::node(*id, &addresses.peer);
             async move {
@@ -241,6 +249,7 @@ impl Bootstrap {
                     return self.set_standing(Standing::ShutOut(self.mismatch(*id, refusal)));
                 }
             };
+
             match answer {
                 FoundingAnswer::Founded { is_member: false } => {
                     return self.set_standing(Standing::ShutOut(format!(
@@ -260,6 +269,7 @@ impl Bootstrap {
                 | FoundingAnswer::Underway => {}
             }
         }
+
         self.set_standing(Standing::Founding);
         if let Some(records) = self.founder_records(answers) {
             initialize(raft, self.local.id, records).await;
@@ -294,12 +304,14 @@ impl Bootstrap {
         if self.founders.keys().next() != Some(&self.local.id) {
             return None;
         }
+
         let record = |(id, addresses): (&NodeId, &Addresses)| {
             let (nonce, reported) = match answers.get(id) {
                 Some(Ok(FoundingAnswer::Empty { nonce, addresses })) => (*nonce, addresses),
                 None if *id == self.local.id => (self.local.nonce, &self.local.advertise),
                 _ => return None,
             };
+
             // The settings have the peer addresses of all founders. Each founder tells its own
             // address for clients.
             let addresses = Addresses {

@@ -124,16 +124,17 @@ impl Members {
     /// See [`Raft::add_learner`](crate::Raft::add_learner).
     pub(crate) async fn add(&self, id: NodeId, peer: &str) -> Result<u64, ChangeError> {
         if let Some(SettledMember { record, index, .. }) = self.settled(id) {
-            return self.confirm_member(id, peer, &record).await.map(|()| index);
+            self.confirm_member(id, peer, &record).await?;
+            return Ok(index);
         }
+
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
         if let Some(record) = basis.members.get_node(&id) {
-            return self
-                .confirm_member(id, peer, record)
-                .await
-                .map(|()| basis.index());
+            self.confirm_member(id, peer, record).await?;
+            return Ok(basis.index());
         }
+
         let known = self.progress.history().directories.get(&id).copied();
         let record = match self.identify(id, peer).await? {
             JoinAnswer::Waiting { nonce, addresses }
@@ -172,34 +173,33 @@ impl Members {
                 });
             }
         };
+
         info!(id, addresses = %record.addresses, "adding a node as a learner");
-        self.change(
-            &basis,
-            Change::AddNodes(BTreeMap::from([(id, record)])),
-            true,
-        )
-        .await
+        let change = Change::AddNodes(BTreeMap::from([(id, record)]));
+        self.change(&basis, change, true).await
     }
 
     /// See [`Raft::promote`](crate::Raft::promote).
     pub(crate) async fn promote(&self, id: NodeId) -> Result<u64, ChangeError> {
-        if let Some(SettledMember {
-            record,
-            votes: true,
-            index,
-        }) = self.settled(id)
+        if let Some(member) = self.settled(id)
+            && member.votes
         {
-            return self.confirm_voter(id, &record).await.map(|()| index);
+            self.confirm_voter(id, &member.record).await?;
+            return Ok(member.index);
         }
+
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
         let record = self.member(&basis, id)?;
         let mut voters = basis.voters();
         if !voters.insert(id) {
-            return self.confirm_voter(id, record).await.map(|()| basis.index());
+            self.confirm_voter(id, record).await?;
+            return Ok(basis.index());
         }
+
         self.await_fitness(id, record).await?;
         self.check_majority(&voters).await?;
+
         info!(id, "promoting a learner to a voter");
         self.change(&basis, Change::AddVoterIds(BTreeSet::from([id])), true)
             .await
@@ -216,10 +216,12 @@ impl Members {
         if basis.voters() != *before {
             return Err(ChangeError::Busy);
         }
+
         for id in &ids {
             self.await_fitness(*id, self.member(&basis, *id)?).await?;
         }
         self.check_majority(&(before | &ids)).await?;
+
         info!(?ids, "promoting learners to voters");
         self.change(&basis, Change::AddVoterIds(ids), true).await
     }
@@ -237,13 +239,10 @@ impl Members {
         if *before == record {
             return Ok(basis.index());
         }
+
         info!(id, from = %before.addresses, to = %record.addresses, "recording the new addresses of a member");
-        self.change(
-            &basis,
-            Change::SetNodes(BTreeMap::from([(id, record)])),
-            true,
-        )
-        .await
+        let change = Change::SetNodes(BTreeMap::from([(id, record)]));
+        self.change(&basis, change, true).await
     }
 
     /// See [`Raft::remove`](crate::Raft::remove).
@@ -254,6 +253,7 @@ impl Members {
             Err(ChangeError::Removed(_)) => return Ok(basis.index()),
             found => found?,
         };
+
         let mut voters = basis.voters();
         let votes = voters.remove(&id);
         if voters.is_empty() {
@@ -265,12 +265,14 @@ impl Members {
         } else {
             Change::RemoveNodes(BTreeSet::from([id]))
         };
+
         if id == self.local.id {
             // A leader that removes itself would have to lead a group that it does not belong to.
             let next = self.best_successor(&basis).ok_or(ChangeError::NoQuorum)?;
             self.transfer(next).await?;
             return Err(self.not_leader());
         }
+
         info!(id, votes, "removing a node");
         self.change(&basis, change, false).await
     }
@@ -287,11 +289,13 @@ impl Members {
         let mut voters = self.basis()?.voters();
         self.check_majority(&voters).await?;
         tokio::time::sleep_until(began + self.silence_max()).await;
+
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
         if basis.voters() != voters {
             return Err(ChangeError::Busy);
         }
+
         // The last check before the change: the former member may have got its disk back meanwhile.
         let is_empty = matches!(self.identify(id, peer).await?, JoinAnswer::Waiting { .. });
         if !is_empty || self.follows(former, began) {
@@ -306,6 +310,7 @@ impl Members {
                 why,
             });
         }
+
         let ids = BTreeSet::from([former]);
         let change = if voters.remove(&former) {
             Change::RemoveVoters(ids)
@@ -326,6 +331,7 @@ impl Members {
         if to == self.local.id {
             return Ok(());
         }
+
         self.await_fitness(to, record).await?;
         self.transfer(to).await
     }
@@ -333,13 +339,13 @@ impl Members {
     /// Hands leadership to the most up-to-date voter, for a planned stop. Returns whether this
     /// member does not lead any more.
     pub(crate) async fn hand_over(&self) -> bool {
-        match self.basis() {
-            Err(_) => true,
-            Ok(basis) => match self.best_successor(&basis) {
-                Some(next) => self.transfer(next).await.is_ok(),
-                None => false,
-            },
-        }
+        let Ok(basis) = self.basis() else {
+            return true;
+        };
+        let Some(next) = self.best_successor(&basis) else {
+            return false;
+        };
+        self.transfer(next).await.is_ok()
     }
 
     /// As [`hand_over`](Self::hand_over), but only to a voter that has disk space. Returns whether
@@ -353,6 +359,7 @@ impl Members {
         else {
             return false;
         };
+
         warn!(
             to = next,
             "this node is short of space on its disk and hands leadership over"
@@ -379,6 +386,7 @@ impl Members {
             .borrow()
             .clone()
             .ok_or_else(|| self.not_leader())?;
+
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let committed = metrics.committed_membership_config == metrics.membership_config;
@@ -398,13 +406,13 @@ impl Members {
         if !basis.is_joint() {
             return Ok(basis);
         }
+
         self.complete(&basis).await?;
         let basis = self.basis()?;
         if basis.is_joint() {
-            Err(ChangeError::Busy)
-        } else {
-            Ok(basis)
+            return Err(ChangeError::Busy);
         }
+        Ok(basis)
     }
 
     /// Completes a change of which only the first half was made. As in the first half, removed
@@ -434,13 +442,15 @@ impl Members {
     /// The member with this id, if this member leads and no change in progress concerns it. A
     /// repeated request for such a member need not wait for changes of others.
     fn settled(&self, id: NodeId) -> Option<SettledMember> {
-        self.leadership.borrow().as_ref()?;
+        if self.leadership.borrow().is_none() {
+            return None;
+        }
+
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let (effective, committed) = (
-            &metrics.membership_config,
-            &metrics.committed_membership_config,
-        );
+        let effective = &metrics.membership_config;
+        let committed = &metrics.committed_membership_config;
+
         let record = effective
             .get_node(&id)
             .and(committed.get_node(&id))?
@@ -450,13 +460,16 @@ impl Members {
             .iter()
             .chain(committed.get_joint_config());
         let votes = sets.next()?.contains(&id);
+        if sets.any(|voters| voters.contains(&id) != votes) {
+            return None;
+        }
+
         let index = committed.log_id().index().unwrap_or(0);
-        sets.all(|voters| voters.contains(&id) == votes)
-            .then_some(SettledMember {
-                record,
-                votes,
-                index,
-            })
+        Some(SettledMember {
+            record,
+            votes,
+            index,
+        })
     }
 
     /// Whether this member leads, and no change in progress concerns the member with this id.
@@ -486,6 +499,7 @@ impl Members {
                 address: record.addresses.peer.clone(),
             });
         }
+
         if self.has_directory(id, record).await? {
             Ok(())
         } else {
@@ -507,14 +521,10 @@ impl Members {
         if id == self.local.id {
             return Ok(true);
         }
+
         // The node compares the nonce in the hello with its own.
-        match Link::open(
-            &self.local,
-            &Destination::member(id, record),
-            Purpose::Heartbeat,
-        )
-        .await
-        {
+        let to = Destination::member(id, record);
+        match Link::open(&self.local, &to, Purpose::Heartbeat).await {
             Ok(_) => Ok(true),
             Err(LinkError::Refused {
                 refusal: Refusal::OtherDirectory(_),
@@ -526,12 +536,14 @@ impl Members {
 
     /// Asks the node at an address for its identity.
     pub(super) async fn identify(&self, id: NodeId, peer: &str) -> Result<JoinAnswer, ChangeError> {
-        let (to, within) = (Destination::node(id, peer), self.local.limits.answer_within);
+        let to = Destination::node(id, peer);
+        let within = self.local.limits.answer_within;
         let answer = self.links.call(&self.local, &to, JoinMessage, within).await;
         answer.map_err(|e| unanswered(id, peer, e))
     }
 
-    /// Proposes a change, and waits until it is complete and this member acts on it.
+    /// Proposes a change, and waits until it is complete and this member acts on it. With `retain`,
+    /// removed voters stay as learners.
     async fn change(
         &self,
         basis: &ChangeBasis,
@@ -545,16 +557,12 @@ impl Members {
         };
         if let Err(e) = proposed {
             // The error may concern the second entry, while the first was appended.
-            let appended = self
-                .raft
-                .server_metrics()
-                .borrow_watched()
-                .membership_config
-                != basis.members;
+            let appended = self.membership() != basis.members;
             if !appended {
                 return Err(self.change_error(e));
             }
         }
+
         deadline
             .limit(self.await_completion(basis))
             .await
@@ -575,10 +583,11 @@ impl Members {
                 last_membership_log_id: *basis.members.log_id(),
             },
         ];
+
         self.raft
             .change_membership_if(change, retain, conditions)
-            .await
-            .map(drop)
+            .await?;
+        Ok(())
     }
 
     /// Waits, while this member leads, until the membership after `before` is complete. Repeats the
@@ -592,6 +601,7 @@ impl Members {
             if now.committed && !now.is_joint() && now.members != before.members {
                 return Ok(now.index());
             }
+
             if now.is_half_done() {
                 // The membership shows the outcome.
                 let _ = self
@@ -697,14 +707,14 @@ impl Members {
         let began = Instant::now();
         let deadline = Deadline::since(began, self.local.limits.catch_up_within);
         loop {
-            let (follows, lag) = (self.follows(id, began), self.lag(id));
+            let follows = self.follows(id, began);
+            let lag = self.lag(id);
             if follows && lag <= lag_max {
                 return Ok(());
             }
             if deadline.has_passed() {
-                let behind = ChangeError::Behind { id, lag, lag_max };
                 return Err(if follows {
-                    behind
+                    ChangeError::Behind { id, lag, lag_max }
                 } else {
                     ChangeError::Silent(id)
                 });
@@ -744,10 +754,8 @@ impl Members {
             .into_iter()
             .filter(|id| *id != self.local.id && self.follows(*id, lately));
         others.min_by_key(|id| {
-            (
-                self.local.disk_pressure.shortage_of(*id).is_some(),
-                self.lag(*id),
-            )
+            let lacks_space = self.local.disk_pressure.shortage_of(*id).is_some();
+            (lacks_space, self.lag(*id))
         })
     }
 
@@ -762,11 +770,13 @@ impl Members {
             .vote
             .leader_id
             .term;
+
         self.raft
             .trigger()
             .transfer_leader(to)
             .await
             .map_err(|_| ChangeError::Stopped)?;
+
         let successor = transfer::await_successor(self.raft.clone(), self.local.clone(), term, to);
         self.tasks
             .spawn_to_end(successor)
@@ -788,10 +798,12 @@ impl Members {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
+
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
             }
+
             // A change in progress here holds the lock, and changes the metrics again when it is
             // done.
             tokio::time::sleep(POLL_INTERVAL).await;

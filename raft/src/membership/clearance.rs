@@ -54,18 +54,21 @@ impl Clearance {
             progress,
             ..
         } = &*members;
+
         // A replica that has ended has no members, and no elections.
         let group = raft
             .with_raft_state(|state| state.membership_state.effective().clone())
             .await
             .unwrap_or_default();
         local.note_logged_membership(group.log_id().index());
+
         let mut others = listed_others(settings, &group, &progress.history());
         let votes = group.voter_ids().any(|id| id == local.id);
         // A restored state has a stricter wait of its own.
         if !votes || local.elections.is_held() || names_the_voters(&others, &group, settings) {
             others.clear();
         }
+
         let obstacle =
             (!others.is_empty()).then(|| waits_for(&format!("it asks {}", others.join(", "))));
         if obstacle.is_some() {
@@ -75,6 +78,7 @@ impl Clearance {
             );
             local.elections.set_trust(Trust::Pending);
         }
+
         Clearance {
             members,
             detector,
@@ -98,6 +102,7 @@ impl Clearance {
             // The candidate is of the real cluster, or has a promotion that was not flushed here.
             return false;
         }
+
         // A node that is merely late may be needed for the majority of the later voters.
         let is_later =
             |other: &MembershipVersion| own.logged_at < other.logged_at || own.lacks(other);
@@ -110,10 +115,12 @@ impl Clearance {
         if self.others.is_empty() {
             return;
         }
+
         tokio::select! {
             () = self.catch_up() => {}
             () = self.ask_others() => {}
         }
+
         if self.members.local.elections.set_trust(Trust::Cleared) == Trust::Pending {
             info!("this node has caught up or heard the others, and takes part in elections");
             *self.lock() = None;
@@ -132,18 +139,20 @@ impl Clearance {
     async fn ask_others(&self) {
         let mut pause = FIRST_PAUSE;
         while !self.detector.has_found() {
-            let findings = join_all(
-                self.others
-                    .iter()
-                    .map(|address| probe(&self.members, &self.detector, address)),
-            );
+            let probes = self
+                .others
+                .iter()
+                .map(|address| probe(&self.members, &self.detector, address));
+            let findings = join_all(probes).await;
             let findings: Vec<_> = self
                 .others
                 .iter()
                 .map(String::as_str)
-                .zip(findings.await)
+                .zip(findings)
                 .collect();
-            let (group, history) = (self.members.membership(), self.members.progress.history());
+
+            let group = self.members.membership();
+            let history = self.members.progress.history();
             let known = KnownMembers {
                 addresses: group
                     .nodes()
@@ -158,6 +167,7 @@ impl Clearance {
             let Some(obstacles) = obstacles(&findings, &known) else {
                 return;
             };
+
             *self.lock() = Some(waits_for(&obstacles));
             sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -186,6 +196,7 @@ fn listed_others(
             .cloned()
             .collect();
     }
+
     let was_removed = |id| history.directories.contains_key(id) && group.get_node(id).is_none();
     let others = settings
         .founders
@@ -209,11 +220,11 @@ fn names_the_voters(others: &[String], group: &StoredMembership, settings: &Sett
     let voters: BTreeSet<String> = voters
         .map(|record| record.addresses.peer.to_ascii_lowercase())
         .collect();
-    voters
-        == others
-            .iter()
-            .map(|address| address.to_ascii_lowercase())
-            .collect()
+    let listed: BTreeSet<String> = others
+        .iter()
+        .map(|address| address.to_ascii_lowercase())
+        .collect();
+    voters == listed
 }
 
 /// Members in this node's state.
@@ -225,20 +236,24 @@ struct KnownMembers<'a> {
 
 /// Reasons to wait after a round with the other listed nodes, if there are any.
 fn obstacles(findings: &[(&str, Finding)], known: &KnownMembers) -> Option<String> {
-    let (mut later, mut silent, mut answered) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut later = Vec::new();
+    let mut silent = Vec::new();
+    let mut answered = BTreeSet::new();
     for (address, finding) in findings {
         match finding {
             Finding::Later(why) => later.push(format!("{address} {why}")),
             Finding::Silent(why) => silent.push((address, format!("{address} {why}"))),
-            Finding::NothingLater(id) if answered.insert(*id) => {}
             Finding::NothingLater(id) => {
-                silent.push((address, format!("{address} leads to node {id}, too")))
+                if !answered.insert(*id) {
+                    silent.push((address, format!("{address} leads to node {id}, too")));
+                }
             }
         }
     }
     if !later.is_empty() {
         return Some(later.join("; "));
     }
+
     let listed = findings.len() + 1;
     let is_member = |address: &str| {
         known
@@ -250,15 +265,17 @@ fn obstacles(findings: &[(&str, Finding)], known: &KnownMembers) -> Option<Strin
         .iter()
         .filter(|(address, _)| !is_member(address))
         .count();
-    let waits =
-        silent.len() > listed / 2 || (listed > known.addresses.len() && strangers > known.removed);
+    let majority_is_silent = silent.len() > listed / 2;
+    let added_node_is_silent = listed > known.addresses.len() && strangers > known.removed;
+    if !majority_is_silent && !added_node_is_silent {
+        return None;
+    }
+
     let silent: Vec<String> = silent.into_iter().map(|(_, why)| why).collect();
-    waits.then(|| {
-        format!(
-            "{}. Start them; take a node off the list only if it is no member of the cluster",
-            silent.join("; ")
-        )
-    })
+    Some(format!(
+        "{}. Start them; take a node off the list only if it is no member of the cluster",
+        silent.join("; ")
+    ))
 }
 
 fn waits_for(obstacles: &str) -> String {
@@ -275,7 +292,9 @@ mod tests {
     /// Whether node `a` waits. Each letter is an address.
     fn waits(members: &str, removed: usize, answering: &str, silent: &str) -> bool {
         let letters = |text: &'_ str| text.chars().map(String::from).collect::<Vec<_>>();
-        let (members, answering, silent) = (letters(members), letters(answering), letters(silent));
+        let members = letters(members);
+        let answering = letters(answering);
+        let silent = letters(silent);
         let answers = answering
             .iter()
             .zip(1..)

@@ -24,10 +24,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::Ending;
 use super::admission::Admissions;
 use super::bootstrap::{self, Bootstrap};
 use super::changes::Members;
+use super::exit_reason::ExitReason;
+use super::founding_obstacle::FoundingObstacle;
 use crate::entry::MemberRecord;
 use crate::leadership::{leader_of, leads};
 use crate::net::discovery::{ANY_NODE, Admission, Announcement, DiscoveryAnswer};
@@ -47,6 +48,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const SOUGHT_FOR: Duration = Duration::from_secs(10);
 
 /// Answers of one round, by address.
+/// Records of all listed nodes if all others are empty, and otherwise the obstacles.
+type Founders<'a> = Result<BTreeMap<NodeId, MemberRecord>, Vec<FoundingObstacle<'a>>>;
+
 type Answers = BTreeMap<String, Result<DiscoveryAnswer, LinkError>>;
 
 /// Both sides of discovery on one node.
@@ -112,23 +116,26 @@ impl Discovery {
     ) -> DiscoveryAnswer {
         let Members { raft, local, .. } = &*self.members;
         if self.is_empty().await {
-            let empty = || DiscoveryAnswer::Empty {
+            // A node that a stale name has led to itself learns that from its own record.
+            if let Some(by) = self.sought_by()
+                && announcement.process != local.process
+            {
+                return DiscoveryAnswer::Sought { by };
+            }
+            return DiscoveryAnswer::Empty {
                 id: local.id,
                 record: self.own_record(),
                 nodes: self.nodes.clone(),
             };
-            // A node that a stale name has led to itself learns that from its own record.
-            let sought_by = self
-                .sought_by()
-                .filter(|_| announcement.process != local.process);
-            return sought_by.map_or_else(empty, |by| DiscoveryAnswer::Sought { by });
         }
+
         if local.elections.is_held() {
             return DiscoveryAnswer::Restored;
         }
         if leads(raft) {
             return DiscoveryAnswer::Leader(self.admissions.decide(id, nonce, announcement).await);
         }
+
         self.admissions.note_move(id, nonce, announcement).await;
         DiscoveryAnswer::Follower {
             leader: self.leader_address(),
@@ -136,11 +143,11 @@ impl Discovery {
     }
 
     /// Announces this node until it has its place. Returns the reason if the process must end.
-    pub(super) async fn run(&self, bootstrap: &Bootstrap) -> Option<Ending> {
+    pub(super) async fn run(&self, bootstrap: &Bootstrap) -> Option<ExitReason> {
         let mut standing = bootstrap.changes();
         tokio::select! {
-            Some(twin) = self.announce() => Some(Ending::Twin(twin)),
-            true = self.missed_removal(&mut standing) => Some(Ending::RemovedWhileAway),
+            Some(twin) = self.announce() => Some(ExitReason::Twin(twin)),
+            true = self.missed_removal(&mut standing) => Some(ExitReason::RemovedWhileAway),
             else => None,
         }
     }
@@ -160,7 +167,9 @@ impl Discovery {
         if self.nodes.is_empty() {
             self.api_address_differs().await;
         }
-        let (mut pause, mut hint) = (FIRST_PAUSE, None);
+
+        let mut pause = FIRST_PAUSE;
+        let mut hint = None;
         while !*self.members.local.removed.borrow() {
             let answers = self.round(hint.take()).await;
             let admission = answers.values().find_map(|answer| match answer {
@@ -175,10 +184,13 @@ impl Discovery {
                 }
                 Some(Admission::Spare) => self.note_admitted(),
                 Some(Admission::Pending(why)) => self.progress().obstacle = Some(why),
-                Some(Admission::Removed) => drop(self.members.local.removed.send_replace(true)),
+                Some(Admission::Removed) => {
+                    self.members.local.removed.send_replace(true);
+                }
                 Some(Admission::Twin(address)) => return Some(address),
                 None => hint = self.act_without_leader(&answers).await,
             }
+
             sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
@@ -194,15 +206,12 @@ impl Discovery {
                 && known.addresses.peer == own.addresses.peer
                 && known.addresses != own.addresses
         };
+
         let mut applied = self.members.progress.membership();
         // The members own the sender, so the wait can't fail.
+        let id = self.members.local.id;
         let _ = applied
-            .wait_for(|applied| {
-                applied
-                    .members
-                    .get(&self.members.local.id)
-                    .is_some_and(differs)
-            })
+            .wait_for(|applied| applied.members.get(&id).is_some_and(differs))
             .await;
     }
 
@@ -216,6 +225,7 @@ impl Discovery {
             let answer = self.answer(local.id, local.nonce, announcement).await;
             return Answers::from([(local.advertise.peer.clone(), Ok(answer))]);
         }
+
         let ask = async |address: String| {
             let to = Destination::node(ANY_NODE, &address);
             let answer = links
@@ -227,11 +237,13 @@ impl Discovery {
             }
             (address, answer)
         };
+
         if let Some(leader) = hint.or_else(|| self.leader_address())
             && let answer @ (_, Ok(DiscoveryAnswer::Leader(_))) = ask(leader).await
         {
             return Answers::from([answer]);
         }
+
         let others = self
             .nodes
             .iter()
@@ -253,22 +265,8 @@ impl Discovery {
             self.progress().obstacle = Some(obstacle);
         } else if is_restored || is_empty {
             let founders = self.founders(answers);
-            let begins = if is_restored {
-                "the restored cluster begins"
-            } else {
-                "a new cluster is founded"
-            };
-            self.progress().obstacle = Some(match &founders {
-                Ok(_) if is_restored => format!("all nodes answer, and {begins} now"),
-                Ok(_) => format!(
-                    "all nodes answer, and {first} founds the cluster when it reaches all of them, this one included; its \
-                     /readyz names any obstacle",
-                    first = self.nodes.first().map_or("", String::as_str)
-                ),
-                Err(obstacles) => format!(
-                    "no leader answers, and {begins} only when all other nodes answer that they are empty: {obstacles}"
-                ),
-            });
+            self.progress().obstacle = Some(self.describe_founding(&founders, is_restored));
+
             match founders {
                 Ok(_) if is_restored => local.elections.hold(false),
                 Ok(founders) if self.nodes.first() == Some(&local.advertise.peer) => {
@@ -280,107 +278,152 @@ impl Discovery {
             // A voter without a leader lacks a majority, which the roll call explains.
             self.progress().obstacle = None;
         }
+
         answers.values().find_map(|answer| match answer {
             Ok(DiscoveryAnswer::Follower { leader }) => leader.clone(),
             _ => None,
         })
     }
 
+    /// State of a founding, or of the start of a restored cluster, for the operator.
+    fn describe_founding(&self, founders: &Founders<'_>, is_restored: bool) -> String {
+        let begins = if is_restored {
+            "the restored cluster begins"
+        } else {
+            "a new cluster is founded"
+        };
+
+        match founders {
+            Ok(_) if is_restored => format!("all nodes answer, and {begins} now"),
+            Ok(_) => format!(
+                "all nodes answer, and {first} founds the cluster when it reaches all of them, this one included; its \
+                 /readyz names any obstacle",
+                first = self.nodes.first().map_or("", String::as_str)
+            ),
+            Err(obstacles) => {
+                let obstacles: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
+                format!(
+                    "no leader answers, and {begins} only when all other nodes answer that they are empty: {}",
+                    obstacles.join("; ")
+                )
+            }
+        }
+    }
+
     /// Obstacle of an empty node that does not reach the leader of another node. `None` if there is
     /// no such leader, or an empty node has taken its place.
     fn unreached_leader(&self, answers: &Answers) -> Option<String> {
-        answers.iter().find_map(|(address, answer)| {
-            let Ok(DiscoveryAnswer::Follower { leader: Some(leader) }) = answer else { return None };
-            let why = match answers.get(leader) {
-                _ if *leader == self.members.local.advertise.peer => return None,
-                None => String::from("--nodes lacks that address"),
-                Some(Ok(DiscoveryAnswer::Follower { leader: Some(named) })) if named == leader => {
-                    format!("{leader} leads to a follower, so correct the name")
-                }
-                Some(Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Sought { .. })) => return None,
-                Some(answer) => self.empty_node(leader, answer).err()?,
-            };
-            Some(format!(
-                "{address} follows a leader at {leader}, and this node joins as soon as it reaches that one: {why}. If the \
-                 leader has failed, /readyz of {address} says what the cluster waits for"
-            ))
-        })
+        for (address, answer) in answers {
+            if let Ok(DiscoveryAnswer::Follower {
+                leader: Some(leader),
+            }) = answer
+                && let Some(why) = self.why_unreached(leader, answers)
+            {
+                return Some(format!(
+                    "{address} follows a leader at {leader}, and this node joins as soon as it reaches that one: {why}. If the \
+                     leader has failed, /readyz of {address} says what the cluster waits for"
+                ));
+            }
+        }
+        None
     }
 
-    /// Records of all listed nodes, if all others are empty. Otherwise the obstacles.
-    fn founders(&self, answers: &Answers) -> Result<BTreeMap<NodeId, MemberRecord>, String> {
+    /// Reason why this node does not reach the leader at an address, if one may still be there.
+    fn why_unreached(&self, leader: &str, answers: &Answers) -> Option<String> {
+        if leader == self.members.local.advertise.peer {
+            return None;
+        }
+        let Some(answer) = answers.get(leader) else {
+            return Some(String::from("--nodes lacks that address"));
+        };
+
+        match answer {
+            Ok(DiscoveryAnswer::Follower {
+                leader: Some(named),
+            }) if named == leader => {
+                Some(format!("{leader} leads to a follower, so correct the name"))
+            }
+            Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Sought { .. }) => None,
+            _ => Some(self.empty_node(leader, answer).err()?.to_string()),
+        }
+    }
+
+    fn founders<'a>(&'a self, answers: &'a Answers) -> Founders<'a> {
         let local = &self.members.local;
         let mut founders = BTreeMap::from([(local.id, self.own_record())]);
-        let mut obstacles: Vec<String> = self
-            .sought_by()
-            .map(|by| sought(&local.advertise.peer, by))
-            .into_iter()
-            .collect();
-        for address in self
-            .nodes
-            .iter()
-            .filter(|address| **address != local.advertise.peer)
-        {
+        let mut obstacles = Vec::new();
+        if let Some(by) = self.sought_by() {
+            let address = &local.advertise.peer;
+            obstacles.push(FoundingObstacle::Sought { address, by });
+        }
+
+        for address in &self.nodes {
+            if *address == local.advertise.peer {
+                continue;
+            }
+
             let found = answers
                 .get(address)
-                .ok_or_else(|| format!("{address} was not asked"));
+                .ok_or(FoundingObstacle::NotAsked { address });
             match found.and_then(|answer| self.empty_node(address, answer)) {
                 Ok((id, record)) => match founders.get(&id) {
-                    Some(first) => obstacles.push(same_id(id, first, &record)),
-                    None => drop(founders.insert(id, record)),
+                    Some(first) => obstacles.push(FoundingObstacle::SameId {
+                        id,
+                        first: first.addresses.peer.clone(),
+                        second: record.addresses.peer,
+                        are_copies: first.nonce == record.nonce,
+                    }),
+                    None => {
+                        founders.insert(id, record);
+                    }
                 },
                 Err(obstacle) => obstacles.push(obstacle),
             }
         }
+
         if obstacles.is_empty() {
             Ok(founders)
         } else {
-            Err(obstacles.join("; "))
+            Err(obstacles)
         }
     }
 
     /// Id and record of the node at `address`, if it may be a founder.
-    fn empty_node(
+    fn empty_node<'a>(
         &self,
-        address: &str,
-        answer: &Result<DiscoveryAnswer, LinkError>,
-    ) -> Result<(NodeId, MemberRecord), String> {
-        Err(match answer {
-            Ok(DiscoveryAnswer::Empty { nodes, .. }) if *nodes != self.nodes => {
-                format!("{address} has the list {nodes:?}, so give all the same --nodes")
+        address: &'a str,
+        answer: &'a Result<DiscoveryAnswer, LinkError>,
+    ) -> Result<(NodeId, MemberRecord), FoundingObstacle<'a>> {
+        let answer = answer.as_ref().map_err(|error| match error {
+            LinkError::Unreachable { source, .. } => FoundingObstacle::Silent {
+                address,
+                cause: source,
+            },
+            LinkError::Refused { refusal, .. } => FoundingObstacle::Refused { address, refusal },
+        })?;
+
+        let is_restored = self.members.local.elections.is_held();
+        match answer {
+            DiscoveryAnswer::Empty { nodes, .. } if *nodes != self.nodes => {
+                Err(FoundingObstacle::OtherList { address, nodes })
             }
-            Ok(DiscoveryAnswer::Empty { record, .. }) if record.addresses.peer != address => {
-                format!(
-                    "{address} leads to the node {}, so correct the list or the name",
-                    record.addresses.peer
-                )
+            DiscoveryAnswer::Empty { record, .. } if record.addresses.peer != address => {
+                let reached = &record.addresses.peer;
+                Err(FoundingObstacle::OtherNode { address, reached })
             }
-            Ok(DiscoveryAnswer::Empty { id, record, .. }) => return Ok((*id, record.clone())),
-            Ok(DiscoveryAnswer::Sought { by }) => sought(address, *by),
-            Ok(DiscoveryAnswer::Restored) if self.members.local.elections.is_held() => {
-                format!("{address} holds a restored state, too, and only one node may")
+            DiscoveryAnswer::Empty { id, record, .. } => Ok((*id, record.clone())),
+            DiscoveryAnswer::Sought { by } => Err(FoundingObstacle::Sought { address, by: *by }),
+            DiscoveryAnswer::Restored if is_restored => {
+                Err(FoundingObstacle::RestoredTwice { address })
             }
-            Ok(DiscoveryAnswer::Restored) => {
-                format!("{address} holds a restored state, and is about to begin with it")
+            DiscoveryAnswer::Restored => Err(FoundingObstacle::Restored { address }),
+            DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_) if is_restored => {
+                Err(FoundingObstacle::HasFormerCluster { address })
             }
-            Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_))
-                if self.members.local.elections.is_held() =>
-            {
-                format!(
-                    "{address} holds the data of the former cluster, so stop it and move its data directory away"
-                )
+            DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_) => {
+                Err(FoundingObstacle::HasCluster { address })
             }
-            Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_)) => format!(
-                "{address} holds the data of a cluster, and its /readyz says what it waits for; force-new-cluster helps only \
-                 if most of its voters are lost"
-            ),
-            Err(LinkError::Unreachable { source, .. }) => {
-                format!("{address} does not answer ({source})")
-            }
-            Err(LinkError::Refused { refusal, .. }) => {
-                format!("{address} refuses this node ({refusal})")
-            }
-        })
+        }
     }
 
     fn announcement(&self) -> Announcement {
@@ -420,9 +463,10 @@ impl Discovery {
 
     fn leader_address(&self) -> Option<String> {
         let Members { raft, local, .. } = &*self.members;
+        let (leader, _) = leader_of(raft)?;
         local
             .addresses
-            .of(leader_of(raft)?.0)
+            .of(leader)
             .filter(|address| *address != local.advertise.peer)
     }
 
@@ -434,10 +478,8 @@ impl Discovery {
     }
 
     fn sought_by(&self) -> Option<NodeId> {
-        self.progress()
-            .sought
-            .filter(|(_, at)| at.elapsed() < SOUGHT_FOR)
-            .map(|(by, _)| by)
+        let (by, at) = self.progress().sought?;
+        (at.elapsed() < SOUGHT_FOR).then_some(by)
     }
 
     fn warn_of_unlisted_members(&self) {
@@ -456,7 +498,8 @@ impl Discovery {
 
     fn note_admitted(&self) {
         let mut progress = self.progress();
-        (progress.obstacle, progress.was_admitted) = (None, true);
+        progress.obstacle = None;
+        progress.was_admitted = true;
     }
 
     fn progress(&self) -> MutexGuard<'_, DiscoveryProgress> {
@@ -464,19 +507,4 @@ impl Discovery {
             .lock()
             .expect("nothing panics while it holds the progress")
     }
-}
-
-fn same_id(id: NodeId, first: &MemberRecord, second: &MemberRecord) -> String {
-    let (one, other) = (&first.addresses.peer, &second.addresses.peer);
-    let remedy = if first.nonce == second.nonce {
-        "their data directories are copies, as on cloned disks, and hold no data yet, so stop it, empty its data directory \
-         and start it again"
-    } else {
-        "start it with another --id and an empty data directory"
-    };
-    format!("{other} has the id {id} of {one}, too: {remedy}")
-}
-
-fn sought(address: &str, by: NodeId) -> String {
-    format!("node {by} of an existing cluster looks for its former member at {address}")
 }

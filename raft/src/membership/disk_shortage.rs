@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
 use super::changes::Members;
@@ -32,23 +31,19 @@ pub(super) async fn watch(members: &Members, election_max: Duration) {
         if blocking::run(move || own.refresh()).await.is_err() {
             return;
         }
+
         let short = pressure.own.is_short();
-        members
-            .local
-            .elections
-            .allow_candidacy(!short || pressure.leader_silence() > election_max * HEAD_START);
+        let may_stand = !short || pressure.leader_silence() > election_max * HEAD_START;
+        members.local.elections.allow_candidacy(may_stand);
+
         let leads = leads(&members.raft);
-        let voters: Vec<NodeId> = match leads {
-            true => members
-                .raft
-                .server_metrics()
-                .borrow_watched()
-                .membership_config
-                .voter_ids()
-                .collect(),
-            false => Vec::new(),
+        let voters: Vec<NodeId> = if leads {
+            members.membership().voter_ids().collect()
+        } else {
+            Vec::new()
         };
         pressure.check_majority(&voters);
+
         let tried = handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_PAUSE);
         if leads && short && !tried && members.hand_over_to_space().await {
             handed_over = Some(Instant::now());

@@ -7,6 +7,8 @@ pub(super) mod clearance;
 pub(super) mod discovery;
 mod disk_shortage;
 pub(super) mod error;
+pub(super) mod exit_reason;
+mod founding_obstacle;
 pub(super) mod old_copy;
 mod probe;
 pub(super) mod removal;
@@ -23,18 +25,8 @@ use bootstrap::Bootstrap;
 use changes::Members;
 use clearance::Clearance;
 use discovery::Discovery;
+use exit_reason::ExitReason;
 use old_copy::OldCopyDetector;
-
-/// Reason why the process of a member must end.
-#[derive(Clone)]
-pub(crate) enum Ending {
-    /// Another process has the same identity, at this address.
-    Twin(String),
-    /// The member was removed before it started, and its next start makes a new node.
-    RemovedWhileAway,
-    /// The member took part on an old copy of its data directory. The text says what to do.
-    OldCopy(String),
-}
 
 /// Starts the tasks that look after this member's place in the group, from its founding on.
 pub(crate) fn start(
@@ -45,34 +37,43 @@ pub(crate) fn start(
     detector: &Arc<OldCopyDetector>,
     settings: &Settings,
     tasks: &Tasks,
-) -> watch::Receiver<Option<Ending>> {
-    let (founding, founder) = (bootstrap.clone(), members.clone());
+) -> watch::Receiver<Option<ExitReason>> {
+    let founding = bootstrap.clone();
+    let founder = members.clone();
     tasks.spawn(async move { founding.found(&founder.raft, &founder.links).await });
-    let (clearance, detector) = (clearance.clone(), detector.clone());
+
+    let clearance = clearance.clone();
     tasks.spawn(async move { clearance.run().await });
+
     let leader = members.clone();
     tasks.spawn(async move { leader.complete_interrupted_changes().await });
-    let (member, election_max) = (members.clone(), settings.election.1);
+
+    let member = members.clone();
+    let election_max = settings.election.1;
     tasks.spawn(async move { disk_shortage::watch(&member, election_max).await });
-    let (removed, standing, data_dir) = (
-        members.clone(),
-        bootstrap.clone(),
-        settings.data_dir.clone(),
-    );
+
+    let removed = members.clone();
+    let standing = bootstrap.clone();
+    let data_dir = settings.data_dir.clone();
     tasks.spawn(async move {
         removal::notice_removal(&removed.local, &removed.progress, &standing, &data_dir).await;
     });
-    let (to_ending, ending) = watch::channel(None);
-    let (member, discovery, bootstrap) = (members.clone(), discovery.clone(), bootstrap.clone());
+
+    let (to_exit_reason, exit_reason) = watch::channel(None);
+    let member = members.clone();
+    let discovery = discovery.clone();
+    let bootstrap = bootstrap.clone();
+    let detector = detector.clone();
     let can_move = !settings.nodes.is_empty();
     tasks.spawn(async move {
         let Members { local, links, progress, .. } = &*member;
-        let ending = tokio::select! {
-            address = removal::notice_twin(progress, local, links, can_move) => Ending::Twin(address),
-            why = detector.run() => Ending::OldCopy(why),
-            Some(ending) = discovery.run(&bootstrap) => ending,
+        let exit_reason = tokio::select! {
+            address = removal::notice_twin(progress, local, links, can_move) => ExitReason::Twin(address),
+            why = detector.run() => ExitReason::OldCopy(why),
+            Some(exit_reason) = discovery.run(&bootstrap) => exit_reason,
         };
-        to_ending.send_replace(Some(ending));
+        to_exit_reason.send_replace(Some(exit_reason));
     });
-    ending
+
+    exit_reason
 }

@@ -54,7 +54,7 @@ const EXPLANATION: &str = "the data directory of this node is an old copy: the c
                            joins as a new node. Changes that were acknowledged on the copy exist only there. If the rest \
                            of the cluster is lost for good, use force-new-cluster";
 
-/// Judge of this node's data directory.
+/// Check of whether this node's data directory is an old copy.
 pub(crate) struct OldCopyDetector {
     members: Arc<Members>,
     bootstrap: Arc<Bootstrap>,
@@ -72,13 +72,12 @@ impl OldCopyDetector {
         reads: Reads,
         settings: &Settings,
     ) -> Self {
-        let (data_dir, nodes) = (settings.data_dir.clone(), settings.nodes.clone());
         let detector = OldCopyDetector {
             members,
             bootstrap,
             reads,
-            data_dir,
-            nodes,
+            data_dir: settings.data_dir.clone(),
+            nodes: settings.nodes.clone(),
             fatal: watch::Sender::new(None),
         };
         if old_copy_mark::exists(&detector.data_dir) {
@@ -107,19 +106,21 @@ impl OldCopyDetector {
         if self.bootstrap.standing() != Standing::Member {
             return;
         }
-        let is_alike = (own.cluster_id, own.generation) == (other.cluster_id, other.generation);
+
+        let is_alike = own.cluster_id == other.cluster_id && own.generation == other.generation;
         if is_alike && other.second_leader == Some(self.last_leader()) {
-            return self.convict(other.node);
+            return self.declare_old_copy(other.node);
         }
         if !own.is_behind(other) {
             return;
         }
+
         let proof =
-            async { self.missed_what_needed_it(other).await || self.stays_behind(other).await };
+            async { self.missed_required_change(other).await || self.stays_behind(other).await };
         if applied >= other.applied_at
             || Deadline::after(read_within).limit(proof).await == Ok(true)
         {
-            self.convict(other.node);
+            self.declare_old_copy(other.node);
         }
     }
 
@@ -131,7 +132,7 @@ impl OldCopyDetector {
         let is_alone = metrics.membership_config.voter_ids().eq([own])
             && metrics.vote.leader_id.node_id == own;
         if is_alone && self.members.local.membership_version().is_settled() && !self.has_found() {
-            self.convict(leader);
+            self.declare_old_copy(leader);
         }
     }
 
@@ -148,7 +149,7 @@ impl OldCopyDetector {
     }
 
     /// Whether the membership of `other` can't have been committed without this node's log.
-    async fn missed_what_needed_it(&self, other: &MembershipVersion) -> bool {
+    async fn missed_required_change(&self, other: &MembershipVersion) -> bool {
         let Members { raft, local, .. } = &*self.members;
         // Metrics may be behind the log.
         let Ok(logged) = raft
@@ -157,6 +158,7 @@ impl OldCopyDetector {
         else {
             return false;
         };
+
         let own = local.membership_version();
         is_in_every_majority(&logged, local.id)
             && logged.log_id().index() == Some(own.applied_at)
@@ -175,7 +177,7 @@ impl OldCopyDetector {
 
     /// Ends this node's part in the cluster. A node that waits for its clearance leads nobody, and
     /// stays to say why. Any other one may lead, or count for a leader, so its process ends.
-    fn convict(&self, witness: NodeId) {
+    fn declare_old_copy(&self, witness: NodeId) {
         warn!(
             witness,
             "another node shows that this one has missed a change of the members"
@@ -184,6 +186,7 @@ impl OldCopyDetector {
         if let Err(e) = old_copy_mark::write(&self.data_dir) {
             warn!(error = %e, dir = %self.data_dir.display(), "can't mark the data directory as an old copy");
         }
+
         if took_part {
             self.members
                 .local
@@ -209,12 +212,8 @@ impl OldCopyDetector {
             while !self.nodes.is_empty() {
                 sleep(SEARCH_INTERVAL).await;
                 if leads(&self.members.raft) {
-                    join_all(
-                        self.not_following()
-                            .into_iter()
-                            .map(|address| self.visit(address)),
-                    )
-                    .await;
+                    let addresses = self.not_following().into_iter();
+                    join_all(addresses.map(|address| self.visit(address))).await;
                 }
             }
             std::future::pending().await
@@ -223,6 +222,8 @@ impl OldCopyDetector {
             Some(why) = async { fatal.wait_for(Option::is_some).await.ok()?.clone() } => why,
             never = search => never,
         };
+
+        // The greetings name the second leader now, so the other members of this branch end, too.
         let group = self.members.membership();
         let others = group
             .nodes()
@@ -239,6 +240,7 @@ impl OldCopyDetector {
                 record.addresses.peer == address && self.members.follows_lately(*id)
             })
         };
+
         let own = &self.members.local.advertise.peer;
         self.nodes
             .iter()
@@ -250,12 +252,8 @@ impl OldCopyDetector {
     /// Greets the node at an address, which lets both ends judge themselves.
     async fn visit(&self, address: &str) {
         let local = &self.members.local;
-        let link = Link::open(
-            local,
-            &Destination::node(ANY_NODE, address),
-            Purpose::Discovery,
-        )
-        .await;
+        let to = Destination::node(ANY_NODE, address);
+        let link = Link::open(local, &to, Purpose::Discovery).await;
         if let Some(other) = link.ok().and_then(|link| link.membership) {
             self.judge(&other, local.limits.answer_within).await;
         }
@@ -263,5 +261,8 @@ impl OldCopyDetector {
 }
 
 fn is_in_every_majority(membership: &StoredMembership, id: NodeId) -> bool {
-    matches!(&membership.get_joint_config()[..], [voters] if voters.len() <= 2 && voters.contains(&id))
+    match membership.get_joint_config().as_slice() {
+        [voters] => voters.len() <= 2 && voters.contains(&id),
+        _ => false,
+    }
 }

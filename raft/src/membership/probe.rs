@@ -20,12 +20,9 @@ pub(super) enum Finding {
 /// now.
 pub(super) async fn probe(members: &Members, detector: &OldCopyDetector, address: &str) -> Finding {
     let local = &members.local;
-    let link = Link::open(
-        local,
-        &Destination::node(ANY_NODE, address),
-        Purpose::Discovery,
-    )
-    .await;
+    let to = Destination::node(ANY_NODE, address);
+    let link = Link::open(local, &to, Purpose::Discovery).await;
+
     match link.map(|link| link.membership) {
         Ok(Some(other)) => {
             detector.meet(&other).await;
@@ -64,6 +61,8 @@ async fn probe_earlier_release(members: &Members, address: &str) -> Result<Findi
         progress,
         ..
     } = members;
+
+    // The refusal of a hello with the wrong id names the right one.
     let id = match Link::open(local, &Destination::node(ANY_NODE, address), Purpose::Join).await {
         Err(LinkError::Refused {
             refusal: Refusal::WrongNode { here, .. },
@@ -72,43 +71,35 @@ async fn probe_earlier_release(members: &Members, address: &str) -> Result<Findi
         Err(error) => return Err(error),
         Ok(_) => return Ok(Finding::Silent("does not tell its id".to_owned())),
     };
-    let (group, history, within) = (
-        members.membership(),
-        progress.history(),
-        local.limits.answer_within,
-    );
+
+    let group = members.membership();
+    let history = progress.history();
+    let within = local.limits.answer_within;
     if let Some(record) = group.get_node(&id) {
         let is_learner = group.voter_ids().all(|voter| voter != id);
-        let leads = is_learner
-            && matches!(
-                links
-                    .call(local, &Destination::member(id, record), ReadMessage, within)
-                    .await,
-                Ok(ReadAnswer::Index(_) | ReadAnswer::NoQuorum)
-            );
-        return Ok(if leads {
-            later_members()
-        } else {
-            Finding::NothingLater(id)
-        });
+        if is_learner {
+            let to = Destination::member(id, record);
+            let answer = links.call(local, &to, ReadMessage, within).await;
+            let leads = matches!(answer, Ok(ReadAnswer::Index(_) | ReadAnswer::NoQuorum));
+            if leads {
+                return Ok(later_members());
+            }
+        }
+        return Ok(Finding::NothingLater(id));
     }
-    Ok(
-        match links
-            .call(local, &Destination::node(id, address), JoinMessage, within)
-            .await?
-        {
-            JoinAnswer::Stored { .. } if history.directories.contains_key(&id) => {
-                Finding::NothingLater(id)
-            }
-            JoinAnswer::Stored { cluster_id, .. }
-                if [0, history.cluster_id].contains(&cluster_id) =>
-            {
-                later_members()
-            }
-            JoinAnswer::Stored { cluster_id, .. } => other_cluster(cluster_id),
-            JoinAnswer::Waiting { .. } | JoinAnswer::Founder => Finding::NothingLater(id),
-        },
-    )
+
+    let to = Destination::node(id, address);
+    let answer = links.call(local, &to, JoinMessage, within).await?;
+    Ok(match answer {
+        JoinAnswer::Stored { .. } if history.directories.contains_key(&id) => {
+            Finding::NothingLater(id)
+        }
+        JoinAnswer::Stored { cluster_id, .. } if [0, history.cluster_id].contains(&cluster_id) => {
+            later_members()
+        }
+        JoinAnswer::Stored { cluster_id, .. } => other_cluster(cluster_id),
+        JoinAnswer::Waiting { .. } | JoinAnswer::Founder => Finding::NothingLater(id),
+    })
 }
 
 fn later_members() -> Finding {

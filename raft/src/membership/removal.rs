@@ -27,11 +27,13 @@ pub(crate) async fn notice_removal(
     bootstrap: &Bootstrap,
     dir: &Path,
 ) {
-    let (mut refused, mut applied) = (local.removed.subscribe(), progress.membership());
+    let mut refused = local.removed.subscribe();
+    let mut applied = progress.membership();
     tokio::select! {
         _ = refused.wait_for(|removed| *removed) => {}
         _ = applied.wait_for(|membership| membership.was_removed(local.id)) => {}
     }
+
     local.removed.send_replace(true);
     if let Err(e) = removal_mark::write(dir) {
         warn!(error = %e, dir = %dir.display(), "can't mark the data directory of a removed node");
@@ -82,7 +84,8 @@ pub(crate) async fn notice_twin(
     let mut warns = !can_move;
     loop {
         if let Some(record) = record_elsewhere(progress, local) {
-            if std::mem::take(&mut warns) {
+            if warns {
+                warns = false;
                 warn!(
                     id = local.id,
                     known = %record.addresses,

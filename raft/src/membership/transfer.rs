@@ -21,18 +21,19 @@ pub(super) async fn await_successor(
     to: NodeId,
 ) -> Result<(), ChangeError> {
     let mut metrics = raft.server_metrics();
-    let other =
-        Deadline::after(local.limits.transfer_within + local.elections.duration()).limit(async {
-            loop {
-                let leader = metrics
-                    .borrow_watched()
-                    .current_leader
-                    .filter(|leader| *leader != local.id);
-                if leader.is_some() || metrics.changed().await.is_err() {
-                    return leader;
-                }
+    let within = local.limits.transfer_within + local.elections.duration();
+    let other = Deadline::after(within).limit(async {
+        loop {
+            let leader = metrics
+                .borrow_watched()
+                .current_leader
+                .filter(|leader| *leader != local.id);
+            if leader.is_some() || metrics.changed().await.is_err() {
+                return leader;
             }
-        });
+        }
+    });
+
     match other.await {
         Ok(Some(leader)) if leader == to => Ok(()),
         Ok(Some(leader)) => {

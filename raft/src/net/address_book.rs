@@ -23,37 +23,46 @@ pub(crate) struct AddressBook(Mutex<Entries>);
 #[derive(Default)]
 struct Entries {
     recorded: BTreeMap<NodeId, String>,
-    announced: BTreeMap<NodeId, (String, Instant)>,
+    announced: BTreeMap<NodeId, AnnouncedAddress>,
+}
+
+struct AnnouncedAddress {
+    address: String,
+    at: Instant,
 }
 
 impl AddressBook {
     /// Takes over the addresses of the latest membership.
     pub(crate) fn record(&self, recorded: BTreeMap<NodeId, String>) {
         let mut entries = self.entries();
-        entries
-            .announced
-            .retain(|id, (address, _)| recorded.get(id).is_some_and(|known| known != address));
+        entries.announced.retain(|id, announced| {
+            recorded
+                .get(id)
+                .is_some_and(|known| *known != announced.address)
+        });
         entries.recorded = recorded;
     }
 
     /// Notes the verified address of a member that has moved.
     pub(crate) fn announce(&self, id: NodeId, address: &str) {
-        self.entries()
-            .announced
-            .insert(id, (address.to_owned(), Instant::now()));
+        self.entries().announced.insert(
+            id,
+            AnnouncedAddress {
+                address: address.to_owned(),
+                at: Instant::now(),
+            },
+        );
     }
 
     /// Address of a member, unless the latest membership lacks the member.
     pub(crate) fn of(&self, id: NodeId) -> Option<String> {
         let entries = self.entries();
-        let announced = entries
-            .announced
-            .get(&id)
-            .filter(|(_, at)| at.elapsed() < ANNOUNCED_FOR);
-        announced
-            .map(|(address, _)| address)
-            .or(entries.recorded.get(&id))
-            .cloned()
+        if let Some(announced) = entries.announced.get(&id)
+            && announced.at.elapsed() < ANNOUNCED_FOR
+        {
+            return Some(announced.address.clone());
+        }
+        entries.recorded.get(&id).cloned()
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {

@@ -5,10 +5,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use futures_util::StreamExt;
 use tokio_util::codec::LengthDelimitedCodecError;
 use tracing::warn;
 
-use super::frame::{self, Message};
+use super::frame::{self, FramedStream, Message};
 use crate::counters::{ReplicaCounters, count};
 use crate::log_throttle::LogThrottle;
 
@@ -27,20 +28,29 @@ impl Decoder {
         }
     }
 
+    /// Waits for the next message of a connection. The end of the connection is an error.
+    pub(super) async fn next<T: Message>(&self, wire: &mut FramedStream) -> io::Result<T> {
+        self.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)
+    }
+
     /// Decodes the next item of a framed stream.
     pub(crate) fn decode<T: Message>(&self, received: io::Result<BytesMut>) -> io::Result<T> {
-        frame::decode(&self.frame(received)?).inspect_err(|e| self.report(e))
+        let decoded = frame::decode(&self.frame(received)?);
+        if let Err(error) = &decoded {
+            self.report(error);
+        }
+        decoded
     }
 
     /// Bytes of the next item of a framed stream. Reports a length above the limit.
     pub(crate) fn frame(&self, received: io::Result<BytesMut>) -> io::Result<BytesMut> {
-        received.inspect_err(|e| {
-            if e.get_ref()
-                .is_some_and(|cause| cause.is::<LengthDelimitedCodecError>())
-            {
-                self.report(e);
-            }
-        })
+        if let Err(error) = &received
+            && let Some(cause) = error.get_ref()
+            && cause.is::<LengthDelimitedCodecError>()
+        {
+            self.report(error);
+        }
+        received
     }
 
     fn report(&self, error: &impl Display) {

@@ -41,7 +41,7 @@ use crate::stream::Stream;
 pub const PREAMBLE: &[u8; 5] = b"SWBR\x01";
 
 /// Format of a hello. It is raised only if the fields that lead to a common version change.
-const HELLO_FORM: u8 = 2;
+const HELLO_FORMAT: u8 = 2;
 /// Oldest and newest version of the messages after the greeting that this crate speaks.
 pub(crate) const SPEAKS: (u8, u8) = (1, 3);
 /// From this version on the acceptor's [`Formats`] follow its welcome.
@@ -210,26 +210,29 @@ pub(crate) enum Refusal {
 
 /// Newest version of the messages that both sides speak.
 pub(crate) fn common_version(theirs: (u8, u8)) -> Result<u8, Refusal> {
+    let oldest = theirs.0.max(SPEAKS.0);
     let newest = theirs.1.min(SPEAKS.1);
-    let spoken = newest >= theirs.0.max(SPEAKS.0);
-    spoken.then_some(newest).ok_or(Refusal::Version {
-        theirs,
-        ours: SPEAKS,
-    })
+    if newest < oldest {
+        return Err(Refusal::Version {
+            theirs,
+            ours: SPEAKS,
+        });
+    }
+    Ok(newest)
 }
 
 impl Hello {
     pub(crate) fn encode(&self) -> Bytes {
         let frame = match &self.membership {
-            Some(membership) => postcard::to_extend(&(self, membership), vec![HELLO_FORM]),
-            None => postcard::to_extend(self, vec![HELLO_FORM]),
+            Some(membership) => postcard::to_extend(&(self, membership), vec![HELLO_FORMAT]),
+            None => postcard::to_extend(self, vec![HELLO_FORMAT]),
         };
         frame.expect("a hello is plain data").into()
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Result<Hello, Refusal> {
         match frame {
-            [HELLO_FORM, hello @ ..] => {
+            [HELLO_FORMAT, hello @ ..] => {
                 let (hello, rest): (Hello, _) =
                     postcard::take_from_bytes(hello).map_err(|_| Refusal::Garbage)?;
                 let membership = postcard::from_bytes(rest)
@@ -242,7 +245,7 @@ impl Hello {
             }
             [theirs, ..] => Err(Refusal::HelloForm {
                 theirs: *theirs,
-                ours: HELLO_FORM,
+                ours: HELLO_FORMAT,
             }),
             [] => Err(Refusal::Garbage),
         }

@@ -122,14 +122,13 @@ impl Link {
         within: Duration,
     ) -> Result<Link, LinkError> {
         let to = &to.current(local);
-        let (pace, connect_within) = (
-            local.pacing.of(to.id, &to.address),
-            local.limits.connect_within,
-        );
+        let pace = local.pacing.of(to.id, &to.address);
+        let connect_within = local.limits.connect_within;
         Deadline::after(connect_within)
             .limit(pace.turn())
             .await
             .map_err(|late| LinkError::unreachable(to, late.into()))?;
+
         let opened = Link::attempt(local, to, purpose, within.min(connect_within)).await;
         match &opened {
             // A member without disk space welcomes every snapshot, and then refuses it.
@@ -152,6 +151,7 @@ impl Link {
         let greeted = greeted
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+
         match greeted.map_err(|source| LinkError::unreachable(to, source))? {
             (Greeting::Welcome { version }, mut link) => {
                 frame::common_version((version, version))
@@ -178,6 +178,7 @@ impl Link {
         // lost machine or network.
         let connected = Instant::now();
         stream.write_all(PREAMBLE).await?;
+
         let mut wire = frame::framed(stream);
         let hello = Hello {
             cluster: local.cluster.clone(),
@@ -191,6 +192,7 @@ impl Link {
             membership: Some(local.membership_version()),
         };
         wire.send(hello.encode()).await?;
+
         let greeting = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
         if to.id != ANY_NODE {
             local
@@ -199,35 +201,27 @@ impl Link {
                 .measured(to.id, connected.elapsed());
         }
         let greeting = local.decoder.decode(Ok(greeting))?;
+
         let mut membership = None;
         if let Greeting::Welcome { version } = greeting {
             let formats = if version >= frame::SENDS_FORMATS {
-                Some(
-                    local
-                        .decoder
-                        .decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?,
-                )
+                Some(local.decoder.next(&mut wire).await?)
             } else {
                 None
             };
             local.peer_formats.record(to.id, formats);
             if version >= frame::SENDS_MEMBERSHIP {
-                membership = Some(
-                    local
-                        .decoder
-                        .decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?,
-                );
+                membership = Some(local.decoder.next(&mut wire).await?);
             }
         }
-        Ok((
-            greeting,
-            Link {
-                wire,
-                next: 1,
-                silent_since: None,
-                membership,
-            },
-        ))
+
+        let link = Link {
+            wire,
+            next: 1,
+            silent_since: None,
+            membership,
+        };
+        Ok((greeting, link))
     }
 
     /// Whether the peer has not closed the connection, and has not left an answer open for
@@ -258,9 +252,9 @@ impl Link {
         self.wire
             .send(frame::encode(&Request { number, body })?)
             .await?;
+
         loop {
-            let answer: Answer<C> =
-                decoder.decode(self.wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?;
+            let answer: Answer<C> = decoder.next(&mut self.wire).await?;
             if answer.number == number {
                 return Ok(answer.body);
             }
@@ -331,18 +325,18 @@ impl LinkPool {
             let mut pooled = pooled.lock().await;
             // Taken out, so that a call that is dropped half-way leaves no connection in an unknown
             // state.
-            let mut link = match pooled
-                .take()
-                .and_then(|mut link| link.is_open(within).then_some(link))
-            {
+            let idle = pooled.take();
+            let mut link = match idle.and_then(|mut link| link.is_open(within).then_some(link)) {
                 Some(link) => link,
                 None => Link::open(local, to, C::PURPOSE).await?,
             };
+
             let answer = Deadline::after(answer_within)
                 .limit(link.call(&local.decoder, request))
                 .await;
             let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             let answer = answer.map_err(|source| LinkError::unreachable(to, source))?;
+
             *pooled = Some(link);
             Ok(answer)
         });

@@ -92,6 +92,6 @@ impl PeerFormats {
             .get(&id)
             .copied()
             .flatten()
-            .is_some_and(|formats| formats.read(format))
+            .is_some_and(|formats| formats.can_read(format))
     }
 }

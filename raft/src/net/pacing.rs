@@ -40,6 +40,7 @@ impl Pacing {
         if !paces.contains_key(&key) {
             paces.retain(|_, pace| Arc::strong_count(pace) > 1 || pace.is_recent());
         }
+
         paces
             .entry(key)
             .or_insert_with(|| Arc::new(Pace::new(id)))
@@ -87,12 +88,15 @@ impl Pace {
         let _next = self.queue.lock().await;
         let mut changes = self.outage.subscribe();
         let outage = *changes.borrow();
-        if let Some(outage) = outage.filter(|outage| outage.attempts >= BURST) {
+        if let Some(outage) = outage
+            && outage.attempts >= BURST
+        {
             // A welcome ends the wait early.
             let _ = Deadline::since(outage.latest, INTERVAL)
                 .limit(changes.wait_for(Option::is_none))
                 .await;
         }
+
         let now = Instant::now();
         self.outage.send_modify(|outage| {
             let outage = outage.get_or_insert(Outage {
@@ -101,16 +105,15 @@ impl Pace {
                 latest: now,
                 logged: false,
             });
-            (outage.attempts, outage.latest) = (outage.attempts.saturating_add(1), now);
+            outage.attempts = outage.attempts.saturating_add(1);
+            outage.latest = now;
         });
     }
 
     /// Ends the outage.
     pub(super) fn welcomed(&self) {
-        if let Some(outage) = self
-            .outage
-            .send_replace(None)
-            .filter(|outage| outage.logged)
+        if let Some(outage) = self.outage.send_replace(None)
+            && outage.logged
         {
             info!(node = self.id, after = ?outage.first.elapsed(), "a node takes connections again");
         }

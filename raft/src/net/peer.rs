@@ -190,10 +190,8 @@ impl NetVote<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        match self
-            .call(VoteMessage::Vote(rpc), self.local.limits.vote_within)
-            .await?
-        {
+        let within = self.local.limits.vote_within;
+        match self.call(VoteMessage::Vote(rpc), within).await? {
             VoteAnswer::Vote(answer) => Ok(answer),
             VoteAnswer::Transfer(_) | VoteAnswer::Stopped => Err(self.stopped()),
         }
@@ -204,13 +202,8 @@ impl NetVote<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        match self
-            .call(
-                VoteMessage::PreVote(rpc),
-                self.local.elections.pre_vote_within(),
-            )
-            .await?
-        {
+        let within = self.local.elections.pre_vote_within();
+        match self.call(VoteMessage::PreVote(rpc), within).await? {
             VoteAnswer::Vote(answer) if answer.vote_granted && self.local.elections.gave_way() => {
                 Err(RPCError::Unreachable(Unreachable::from_string(
                     "another candidate comes first",
@@ -228,10 +221,8 @@ impl NetTransferLeader<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        match self
-            .call(VoteMessage::Transfer(req), self.local.limits.vote_within)
-            .await?
-        {
+        let within = self.local.limits.vote_within;
+        match self.call(VoteMessage::Transfer(req), within).await? {
             VoteAnswer::Transfer(answer) => Ok(answer),
             VoteAnswer::Vote(_) | VoteAnswer::Stopped => Err(self.stopped()),
         }
@@ -251,6 +242,7 @@ impl NetSnapshot<TypeConfig> for Peer {
         let send = async {
             let within = self.local.limits.idle_max;
             let mut link = self.take_link(within).await.map_err(|e| unreachable(&e))?;
+
             let _in_transit = self.local.lagging.sending();
             let sent = transfer::send(&mut link.wire, vote, snapshot.snapshot, &self.local).await;
             let answer = sent.map_err(|e| {
@@ -263,6 +255,7 @@ impl NetSnapshot<TypeConfig> for Peer {
             })?;
             Ok::<_, StreamingError<TypeConfig>>((answer, link))
         };
+
         let (answer, link) = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             sent = send => sent?,
@@ -297,6 +290,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 .take_link(within)
                 .await
                 .map_err(|e| RPCError::Unreachable(unreachable(&e)))?;
+
             let session = AppendStream::new(self, link, input, within);
             let answers = stream::unfold(session, |mut session| async move {
                 let answer = std::future::poll_fn(|cx| session.poll_answer(cx)).await?;
@@ -350,10 +344,12 @@ where
 
     /// Restarts the timer, after something was sent or received.
     fn restart_timer(&mut self) {
-        let (now, waiting) = (Instant::now(), !self.outstanding.is_empty());
+        let now = Instant::now();
+        let waiting = !self.outstanding.is_empty();
         if let Some(link) = &mut self.link {
             link.silent_since = waiting.then_some(now);
         }
+
         let pause = if waiting {
             self.within
         } else {
@@ -379,6 +375,7 @@ where
         if self.link.is_none() {
             return Poll::Ready(None);
         }
+
         let answer = match self.poll_io(cx) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(None)) => return Poll::Ready(None),
@@ -388,6 +385,7 @@ where
                 return Poll::Ready(Some(Err(broken(self.peer.to.id, &e))));
             }
         };
+
         self.peer.check_for_reversion(&answer);
         if answer.is_err() {
             // After a conflict or a higher vote, the other side reads no further on this stream.
@@ -404,10 +402,12 @@ where
             if let Poll::Ready(answer) = self.poll_receive(cx)? {
                 return Poll::Ready(Ok(Some(answer)));
             }
+
             self.poll_send(cx)?;
             if self.input_ended && self.outstanding.is_empty() && !self.unflushed {
                 return Poll::Ready(Ok(None));
             }
+
             ready!(self.timer.as_mut().poll(cx));
             if !self.outstanding.is_empty() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
@@ -432,6 +432,7 @@ where
                 result: answer,
             } = self.peer.local.decoder.decode(frame)?;
             self.peer.local.disk_pressure.record(self.peer.to.id, short);
+
             match self.outstanding.front() {
                 Some(expected) if *expected == number => {
                     self.outstanding.pop_front();
@@ -456,46 +457,46 @@ where
     /// Sends the available requests, as far as the pipeline and the stream take them.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while !self.input_ended && self.outstanding.len() < PIPELINE_MAX {
-            match Sink::<Bytes>::poll_ready(self.wire(), cx)? {
-                Poll::Pending => break,
-                Poll::Ready(()) => {}
+            if Sink::<Bytes>::poll_ready(self.wire(), cx)?.is_pending() {
+                break;
             }
             match self.input.poll_next_unpin(cx) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.input_ended = true,
-                Poll::Ready(Some(request)) => {
-                    // openraft reads the commit after it has checked that it still leads, so the
-                    // commit may be that of its successor, whose vote is in the log by then.
-                    if self.peer.local.elections.is_superseded(request.vote) {
-                        return Err(io::Error::new(
-                            io::ErrorKind::ConnectionAborted,
-                            "this member leads no more",
-                        ));
-                    }
-                    if !self
-                        .peer
-                        .local
-                        .lagging
-                        .may_stream(request.prev_log_id.index())
-                    {
-                        let why = "the entries that it needs are given up; it gets a snapshot";
-                        return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
-                    }
-                    let link = self.link.as_mut().expect("checked before every poll");
-                    let number = link.next;
-                    link.next += 1;
-                    let frame = frame::encode(&AppendMessage::Append(number, request))?;
-                    Pin::new(&mut link.wire).start_send(frame)?;
-                    self.outstanding.push_back(number);
-                    self.unflushed = true;
-                    if self.outstanding.len() == 1 {
-                        self.wait_for_answer();
-                    }
-                }
+                Poll::Ready(Some(request)) => self.start_send(request)?,
             }
         }
+
         if self.unflushed && Sink::<Bytes>::poll_flush(self.wire(), cx)?.is_ready() {
             self.unflushed = false;
+        }
+        Ok(())
+    }
+
+    /// Puts a request into the buffer of the link, which must be ready for it.
+    fn start_send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> io::Result<()> {
+        let local = &self.peer.local;
+        // openraft reads the commit after it has checked that it still leads, so the commit may be
+        // that of its successor, whose vote is in the log by then.
+        if local.elections.is_superseded(request.vote) {
+            let why = "this member leads no more";
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
+        }
+        if !local.lagging.may_stream(request.prev_log_id.index()) {
+            let why = "the entries that it needs are given up; it gets a snapshot";
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
+        }
+
+        let link = self.link.as_mut().expect("checked before every poll");
+        let number = link.next;
+        link.next += 1;
+        let frame = frame::encode(&AppendMessage::Append(number, request))?;
+        Pin::new(&mut link.wire).start_send(frame)?;
+
+        self.outstanding.push_back(number);
+        self.unflushed = true;
+        if self.outstanding.len() == 1 {
+            self.wait_for_answer();
         }
         Ok(())
     }

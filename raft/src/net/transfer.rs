@@ -9,7 +9,6 @@ use futures_util::{FutureExt, SinkExt, StreamExt};
 use openraft::raft::SnapshotResponse;
 use switchboard_deadline::Deadline;
 
-use super::decoder::Decoder;
 use super::frame::{self, FramedStream, SnapshotAnswer, SnapshotHead};
 use super::local_member::LocalMember;
 use crate::blocking;
@@ -38,16 +37,18 @@ pub(super) async fn send(
         meta: snapshot.head.meta.clone(),
         bytes,
     };
+
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     Deadline::after(limits.idle_max)
         .limit(wire.send(frame::encode(&head)?))
         .await
         .map_err(timed_out)??;
+
     let mut sent = 0;
     while sent < bytes {
         let chunk = read_chunk(&snapshot, sent, limits.snapshot_chunk_bytes).await?;
         sent += (chunk.len() - CHECKSUM_BYTES) as u64;
-        if let Some(early) = wire_next(wire, decoder).now_or_never() {
+        if let Some(early) = decoder.next(wire).now_or_never() {
             return answered(early?);
         }
         Deadline::after(limits.idle_max)
@@ -55,17 +56,14 @@ pub(super) async fn send(
             .await
             .map_err(timed_out)??;
     }
+
     let within =
         limits.snapshot_install_within + Duration::from_secs(bytes / INSTALLED_BYTES_PER_S);
     let answer = Deadline::after(within)
-        .limit(wire_next(wire, decoder))
+        .limit(decoder.next(wire))
         .await
         .map_err(timed_out)??;
     answered(answer)
-}
-
-async fn wire_next(wire: &mut FramedStream, decoder: &Decoder) -> io::Result<SnapshotAnswer> {
-    decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)
 }
 
 fn answered(answer: SnapshotAnswer) -> io::Result<SnapshotResponse<TypeConfig>> {
@@ -83,6 +81,7 @@ async fn read_chunk(snapshot: &SnapshotFile, at: u64, bytes_max: usize) -> io::R
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         chunk.truncate(CHECKSUM_BYTES + read);
         let sum = crc32fast::hash(&chunk[CHECKSUM_BYTES..]);
         (&mut chunk[..CHECKSUM_BYTES]).put_u32_le(sum);
@@ -104,6 +103,7 @@ pub(crate) async fn receive(
         limits, decoder, ..
     } = local;
     let mut incoming = snapshots.receive(head.bytes).map_err(&on_disk_error)?;
+
     let mut received = 0;
     while received < head.bytes {
         let frame = Deadline::after(limits.idle_max)
@@ -114,6 +114,7 @@ pub(crate) async fn receive(
         if chunk.len() <= CHECKSUM_BYTES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "an empty chunk"));
         }
+
         let sum = chunk.get_u32_le();
         if crc32fast::hash(&chunk) != sum {
             return Err(io::Error::new(
@@ -121,6 +122,7 @@ pub(crate) async fn receive(
                 "a chunk was damaged on the way",
             ));
         }
+
         received += chunk.len() as u64;
         let written = blocking::run(move || incoming.write(&chunk).map(|()| incoming));
         incoming = written
@@ -128,15 +130,16 @@ pub(crate) async fn receive(
             .map_err(io::Error::other)?
             .map_err(&on_disk_error)?;
     }
+
     let finished = blocking::run(move || incoming.finish()).await;
     let finished = finished
         .map_err(io::Error::other)?
         .map_err(&on_disk_error)?;
-    same(&finished.head.meta, &head.meta)?;
+    check_announced(&finished.head.meta, &head.meta)?;
     Ok(finished)
 }
 
-fn same(found: &SnapshotMeta, announced: &SnapshotMeta) -> io::Result<()> {
+fn check_announced(found: &SnapshotMeta, announced: &SnapshotMeta) -> io::Result<()> {
     if found == announced {
         return Ok(());
     }

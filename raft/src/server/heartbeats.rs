@@ -59,7 +59,7 @@ pub(super) struct Heartbeats<'a> {
     log: &'a LogReader,
     local: &'a LocalMember,
     /// Heartbeat that openraft answers once the disk has caught up.
-    on_disk: Option<BoxFuture<'static, AppendOutcome>>,
+    awaiting_disk: Option<BoxFuture<'static, AppendOutcome>>,
 }
 
 impl<'a> Heartbeats<'a> {
@@ -72,7 +72,7 @@ impl<'a> Heartbeats<'a> {
             raft,
             log,
             local,
-            on_disk: None,
+            awaiting_disk: None,
         }
     }
 
@@ -83,6 +83,7 @@ impl<'a> Heartbeats<'a> {
             let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else {
                 continue;
             };
+
             let result = self
                 .answer(safeguards::without_foreign_commit(heartbeat))
                 .await?;
@@ -90,6 +91,7 @@ impl<'a> Heartbeats<'a> {
             if !refused {
                 self.local.disk_pressure.record_leader_contact();
             }
+
             let answer = AppendAnswer {
                 number,
                 short: self.local.disk_pressure.own_shortage(),
@@ -107,27 +109,31 @@ impl<'a> Heartbeats<'a> {
 
     async fn answer(&mut self, heartbeat: Heartbeat) -> io::Result<StreamAppendResult<TypeConfig>> {
         let within = self.local.heartbeat / PARTS_OF_INTERVAL;
-        let (vote, sign) = (heartbeat.vote, sign_of_life(&heartbeat));
-        if self
-            .on_disk
-            .as_mut()
-            .is_some_and(|answer| answer.now_or_never().is_some())
+        let vote = heartbeat.vote;
+        let sign = sign_of_life(&heartbeat);
+
+        if let Some(answer) = &mut self.awaiting_disk
+            && answer.now_or_never().is_some()
         {
-            self.on_disk = None;
+            self.awaiting_disk = None;
         }
-        if self.on_disk.is_none() {
-            let conflict = heartbeat
-                .prev_log_id
-                .map_or(Ok(None), |prev| Err(StreamAppendError::Conflict(prev)));
+
+        if self.awaiting_disk.is_none() {
+            let conflict = match heartbeat.prev_log_id {
+                Some(prev) => Err(StreamAppendError::Conflict(prev)),
+                None => Ok(None),
+            };
             let mut answer = self.append(heartbeat);
             match Deadline::after(within).limit(&mut answer).await {
                 Ok(answered) => return stream_result(answered, conflict),
-                Err(_) => self.on_disk = Some(answer),
+                Err(_) => self.awaiting_disk = Some(answer),
             }
         }
+
         let mut answer = self.append(sign);
         match Deadline::after(within).limit(&mut answer).await {
             Ok(answered) => stream_result(answered, Ok(None)),
+            // openraft's loop waits for the disk, so the vote in memory decides.
             Err(_) if self.log.vote() == Some(vote) => Ok(Ok(None)),
             Err(_) => stream_result(answer.await, Ok(None)),
         }
@@ -141,12 +147,12 @@ impl<'a> Heartbeats<'a> {
 
 /// Heartbeat that needs no disk: an append behind an entry that nobody has.
 fn sign_of_life(heartbeat: &Heartbeat) -> Heartbeat {
-    let nobodys = LogId {
+    let nonexistent = LogId {
         leader_id: heartbeat.vote.leader_id,
         index: u64::MAX,
     };
     Heartbeat {
-        prev_log_id: Some(nobodys),
+        prev_log_id: Some(nonexistent),
         ..heartbeat.clone()
     }
 }

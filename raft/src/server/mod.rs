@@ -62,20 +62,20 @@ pub(crate) struct Server {
     pub(crate) detector: Arc<OldCopyDetector>,
     pub(crate) rounds: LocalRounds,
     pub(crate) counters: Arc<ReplicaCounters>,
-    pub(crate) admission: Admission,
+    pub(crate) accept_limits: AcceptLimits,
 }
 
 /// Limits of accepted streams, and the refusals that were logged.
-pub(crate) struct Admission {
+pub(crate) struct AcceptLimits {
     streams: Arc<Semaphore>,
     snapshots: Semaphore,
     refusals: Mutex<HashSet<String>>,
     failed_snapshots: LogThrottle,
 }
 
-impl Admission {
-    pub(crate) fn new(limits: &Limits) -> Admission {
-        Admission {
+impl AcceptLimits {
+    pub(crate) fn new(limits: &Limits) -> AcceptLimits {
+        AcceptLimits {
             streams: Arc::new(Semaphore::new(limits.accepted_streams_max)),
             snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
             refusals: Mutex::default(),
@@ -100,9 +100,10 @@ impl Server {
     /// Serves one stream in a task of its own. Above the limit of streams, closes the stream
     /// unread.
     pub(crate) fn accept(self: &Arc<Server>, tasks: &Tasks, stream: Box<dyn PeerStream>) {
-        let Ok(permit) = self.admission.streams.clone().try_acquire_owned() else {
+        let Ok(permit) = self.accept_limits.streams.clone().try_acquire_owned() else {
             return self.count_refusal("too many streams are open".to_owned());
         };
+
         let server = self.clone();
         tasks.spawn(async move {
             let _permit = permit;
@@ -114,7 +115,7 @@ impl Server {
 
     fn count_refusal(&self, reason: String) {
         count(&self.counters.peers_refused);
-        self.admission.log_refusal(reason);
+        self.accept_limits.log_refusal(reason);
     }
 
     async fn serve(&self, mut wire: FramedStream) -> io::Result<()> {
@@ -126,18 +127,19 @@ impl Server {
             Some(Err(e)) if e.kind() == io::ErrorKind::InvalidData => Err(Refusal::Garbage),
             Some(frame) => Hello::decode(&frame?),
         };
-        if let Ok(Hello {
-            membership: Some(other),
-            ..
-        }) = &hello
-        {
+        let hello = match hello {
+            Ok(hello) => hello,
+            Err(refusal) => return self.refuse(&mut wire, refusal).await,
+        };
+
+        if let Some(other) = &hello.membership {
             self.detector.meet(other).await;
         }
-        let (hello, version) =
-            match hello.and_then(|hello| self.check(&hello).map(|version| (hello, version))) {
-                Ok(greeted) => greeted,
-                Err(refusal) => return self.refuse(&mut wire, refusal).await,
-            };
+        let version = match self.check(&hello) {
+            Ok(version) => version,
+            Err(refusal) => return self.refuse(&mut wire, refusal).await,
+        };
+
         let welcome = async {
             wire.feed(frame::encode(&Greeting::Welcome { version })?)
                 .await?;
@@ -153,6 +155,7 @@ impl Server {
         Deadline::after(self.local.limits.hello_within)
             .limit(welcome)
             .await??;
+
         frame::allow_large(&mut wire, &self.local.limits);
         match hello.purpose {
             Purpose::Append => self.serve_appends(wire).await,
@@ -193,7 +196,8 @@ impl Server {
         if hello.purpose == Purpose::Discovery {
             return Ok(version);
         }
-        if ![0, local.nonce].contains(&hello.to_nonce) {
+
+        if hello.to_nonce != 0 && hello.to_nonce != local.nonce {
             self.discovery.note_sought(hello.from);
         }
         if hello.to != local.id {
@@ -205,8 +209,10 @@ impl Server {
         if matches!(hello.purpose, Purpose::Founding | Purpose::Join) {
             return Ok(version);
         }
-        let (reads, writes) = (local.formats, hello.formats.writes);
-        if !reads.read(writes) {
+
+        let reads = local.formats;
+        let writes = hello.formats.writes;
+        if !reads.can_read(writes) {
             // Neither its entries nor its snapshots could be applied here, so the peer must not
             // lead this member.
             return Err(Refusal::Format {
@@ -215,6 +221,7 @@ impl Server {
                 newest: reads.newest,
             });
         }
+
         if hello.to_nonce != local.nonce {
             self.bootstrap.reject_other_directory(hello.from);
             return Err(Refusal::OtherDirectory(local.id));
@@ -222,6 +229,7 @@ impl Server {
         if hello.purpose == Purpose::Append && local.disk_pressure.exhausted().is_some() {
             return Err(Refusal::NoSpace(local.id));
         }
+
         let members = self
             .raft
             .server_metrics()
@@ -237,19 +245,21 @@ impl Server {
         if self.progress.was_removed(hello.from) {
             return Err(Refusal::Removed(hello.from));
         }
-        self.check_membership(hello).map(|()| version)
+        self.check_membership(hello)?;
+
+        Ok(version)
     }
 
     /// Keeps an old copy and the cluster from changing each other's logs and terms.
     fn check_membership(&self, hello: &Hello) -> Result<(), Refusal> {
-        if hello.membership.is_none()
-            && matches!(
-                hello.purpose,
-                Purpose::Append | Purpose::Heartbeat | Purpose::Snapshot
-            )
-        {
+        let acts_as_leader = matches!(
+            hello.purpose,
+            Purpose::Append | Purpose::Heartbeat | Purpose::Snapshot
+        );
+        if hello.membership.is_none() && acts_as_leader {
             self.detector.meet_leader(hello.from);
         }
+
         match hello.membership {
             Some(_) if self.detector.has_found() => Err(Refusal::OldCopy(self.local.id)),
             // The nearest refusal that earlier releases know.
@@ -273,6 +283,7 @@ impl Server {
             self.local.clone(),
             self.counters.clone(),
         );
+
         let mut answers = std::pin::pin!(self.raft.stream_append(requests));
         while let Some(answer) = answers.next().await {
             let answer = answer.map_err(io::Error::other)?;
@@ -283,6 +294,7 @@ impl Server {
                 short: self.local.disk_pressure.own_shortage(),
                 result: answer,
             };
+
             let sent = sink.send(frame::encode(&answer)?);
             Deadline::after(self.local.limits.idle_max)
                 .limit(sent)
@@ -304,17 +316,18 @@ impl Server {
                 // membership of that time.
                 return Ok(());
             }
+
             let answer = match body {
                 VoteMessage::Vote(request) => {
                     let request = safeguards::without_late_transfer(request, self.log.vote());
                     self.raft.vote(request).await.map(VoteAnswer::Vote)
                 }
                 VoteMessage::PreVote(request) => {
-                    let answered = self.raft.pre_vote(request.clone()).await;
-                    answered.map(|mut answer| {
-                        self.local.elections.review(from, &request, &mut answer);
-                        VoteAnswer::Vote(answer)
-                    })
+                    let mut answered = self.raft.pre_vote(request.clone()).await;
+                    if let Ok(answer) = &mut answered {
+                        self.local.elections.review(from, &request, answer);
+                    }
+                    answered.map(VoteAnswer::Vote)
                 }
                 VoteMessage::Transfer(request) => {
                     let transferred = self.raft.handle_transfer_leader(request).await;
@@ -338,6 +351,7 @@ impl Server {
             if self.progress.was_removed(from) {
                 return Ok(());
             }
+
             let answer = match self.rounds.confirm().await {
                 Ok(index) => ReadAnswer::Index(index),
                 Err(RoundError::NotLeader) => ReadAnswer::NotLeader,
@@ -398,12 +412,13 @@ impl Server {
             let answer = match answer {
                 Ok(response) => SnapshotAnswer::Installed(response),
                 Err(e) => {
-                    if self.admission.failed_snapshots.is_due() {
+                    if self.accept_limits.failed_snapshots.is_due() {
                         warn!(error = %e, "a snapshot could not be received");
                     }
                     SnapshotAnswer::Failed(e.to_string())
                 }
             };
+
             Deadline::after(self.local.limits.idle_max)
                 .limit(wire.send(frame::encode(&answer)?))
                 .await??;
@@ -421,10 +436,11 @@ impl Server {
     ) -> io::Result<SnapshotResponse<TypeConfig>> {
         let began = Instant::now();
         let _permit = self
-            .admission
+            .accept_limits
             .snapshots
             .try_acquire()
             .map_err(|_| io::Error::other(Refusal::Busy))?;
+
         let on_disk_error = |error: io::Error| match error.kind() {
             // The snapshot is refused, and the leader sends it again.
             io::ErrorKind::StorageFull => error,
@@ -432,12 +448,15 @@ impl Server {
         };
         let file =
             transfer::receive(wire, &head, &self.snapshots, &self.local, on_disk_error).await?;
-        let (index, bytes) = (head.meta.last_log_id.index(), head.bytes);
+
+        let index = head.meta.last_log_id.index();
+        let bytes = head.bytes;
         let snapshot = alias::SnapshotOf::<TypeConfig, _> {
             meta: head.meta,
             snapshot: file,
         };
         let installed = safeguards::install_durably(&self.raft, head.vote, snapshot).await?;
+
         let took = began.elapsed();
         self.counters.snapshots_installed.add(took);
         info!(
@@ -500,32 +519,29 @@ fn requests(
                     .limit(stream.next())
                     .await
                     .ok()??;
-                match local.decoder.decode(frame).ok()? {
-                    AppendMessage::Ping => {}
-                    AppendMessage::Append(..) if local.disk_pressure.exhausted().is_some() => {
-                        return None;
-                    }
-                    AppendMessage::Append(_, request) if !safeguards::is_contiguous(&request) => {
-                        warn!(
-                            after = request.prev_log_id.index(),
-                            "refused an append whose entries have a gap"
-                        );
-                        return None;
-                    }
-                    AppendMessage::Append(_, request)
-                        if is_from_other_history(&local, &request) =>
-                    {
-                        counters.log.fail(&contradiction());
-                        return None;
-                    }
-                    AppendMessage::Append(number, request) => {
-                        numbers.send(number).ok()?;
-                        return Some((
-                            safeguards::without_foreign_commit(request),
-                            (stream, numbers, local, counters),
-                        ));
-                    }
+                let AppendMessage::Append(number, request) = local.decoder.decode(frame).ok()?
+                else {
+                    continue;
+                };
+
+                if local.disk_pressure.exhausted().is_some() {
+                    return None;
                 }
+                if !safeguards::is_contiguous(&request) {
+                    warn!(
+                        after = request.prev_log_id.index(),
+                        "refused an append whose entries have a gap"
+                    );
+                    return None;
+                }
+                if is_from_other_history(&local, &request) {
+                    counters.log.fail(&contradiction());
+                    return None;
+                }
+
+                numbers.send(number).ok()?;
+                let request = safeguards::without_foreign_commit(request);
+                return Some((request, (stream, numbers, local, counters)));
             }
         },
     )

@@ -28,10 +28,13 @@ pub(super) fn without_foreign_commit(
 /// were purged under it sends later ones, and openraft would store them.
 pub(super) fn is_contiguous(append: &AppendEntriesRequest<TypeConfig>) -> bool {
     let mut before = append.prev_log_id.map(|id| id.index);
-    append
-        .entries
-        .iter()
-        .all(|entry| before.replace(entry.log_id.index) == entry.log_id.index.checked_sub(1))
+    for entry in &append.entries {
+        if before != entry.log_id.index.checked_sub(1) {
+            return false;
+        }
+        before = Some(entry.log_id.index);
+    }
+    true
 }
 
 /// Whether an append has another entry in the place of the last applied one. openraft takes all
@@ -72,17 +75,15 @@ pub(super) async fn install_durably(
     if installed.vote != vote {
         return Ok(installed);
     }
+
     let barrier = AppendEntriesRequest {
         vote,
         prev_log_id,
         entries: Vec::new(),
         leader_commit: None,
     };
-    match raft
-        .append_entries(barrier)
-        .await
-        .map_err(io::Error::other)?
-    {
+    let answer = raft.append_entries(barrier).await;
+    match answer.map_err(io::Error::other)? {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(installed),
         AppendEntriesResponse::HigherVote(vote) => Ok(SnapshotResponse { vote }),
         AppendEntriesResponse::Conflict => {

@@ -25,7 +25,7 @@ pub struct Backup {
 /// Description that a backup contains. The head has a checksum of its own, so the description is
 /// right even if the rest is damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct About {
+pub struct BackupInfo {
     /// Format number of the file.
     pub format: u8,
     /// Name of the cluster, as its operator chose it.
@@ -41,12 +41,10 @@ pub struct About {
     pub members: Vec<(NodeId, Addresses, MemberRole)>,
 }
 
-impl About {
-    fn of(head: &Head) -> About {
-        let (last, members) = (
-            head.meta.last_log_id,
-            head.meta.last_membership.membership(),
-        );
+impl BackupInfo {
+    fn of(head: &Head) -> BackupInfo {
+        let last = head.meta.last_log_id;
+        let members = head.meta.last_membership.membership();
         let role = |id| {
             if members.voter_ids().any(|voter| voter == id) {
                 MemberRole::Voter
@@ -54,7 +52,8 @@ impl About {
                 MemberRole::Learner
             }
         };
-        About {
+
+        BackupInfo {
             format: FORMAT,
             cluster: head.cluster.clone(),
             cluster_id: head.history.cluster_id,
@@ -82,8 +81,8 @@ impl Backup {
     }
 
     /// Description of the backup.
-    pub fn about(&self) -> About {
-        About::of(&self.file.head)
+    pub fn about(&self) -> BackupInfo {
+        BackupInfo::of(&self.file.head)
     }
 
     /// Length in bytes.
@@ -111,9 +110,9 @@ impl Backup {
     pub fn read(
         from: &mut dyn Read,
         machine: Option<&dyn StateMachine>,
-    ) -> io::Result<(About, io::Result<()>)> {
+    ) -> io::Result<(BackupInfo, io::Result<()>)> {
         let (mut reader, head) = BlockReader::new(from)?;
-        let about = About::of(&head);
+        let about = BackupInfo::of(&head);
         let state = match machine {
             Some(machine) => machine
                 .restore(about.index, &mut reader)
@@ -134,6 +133,7 @@ impl Backup {
                 part.truncate(read);
                 Ok::<_, io::Error>((part.freeze(), file))
             });
+
             let (part, file) = read.await.map_err(io::Error::other)??;
             let next = at + part.len() as u64;
             Ok((!part.is_empty()).then_some((part, (file, next))))

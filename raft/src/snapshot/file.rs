@@ -27,7 +27,7 @@ const MAGIC: &[u8; 7] = b"SWBSNAP";
 /// Format that is written. The one before it is read, too; it has neither the cluster's name nor
 /// the SHA-256.
 pub(crate) const FORMAT: u8 = 3;
-const FORMER: u8 = 2;
+const FORMER_FORMAT: u8 = 2;
 /// Size of one block. Damage can be located to a block, because each has a checksum.
 const BLOCK_BYTES: usize = 1024 * 1024;
 /// Largest head. A membership of a thousand members is far below.
@@ -94,11 +94,13 @@ impl<W: Write> BlockWriter<W> {
         let length = length.ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidInput, "the membership is too large")
         })?;
+
         to.write_all(MAGIC)?;
         to.write_all(&[FORMAT])?;
         to.write_all(&length.to_le_bytes())?;
         to.write_all(&checksum(0, &head).to_le_bytes())?;
         to.write_all(&head)?;
+
         Ok(BlockWriter {
             to,
             block: Vec::with_capacity(BLOCK_BYTES),
@@ -113,6 +115,7 @@ impl<W: Write> BlockWriter<W> {
         self.to
             .write_all(&checksum(self.position, &self.block).to_le_bytes())?;
         self.to.write_all(&self.block)?;
+
         self.sha.update(&self.block);
         self.position += u64::from(length);
         self.block.clear();
@@ -124,6 +127,7 @@ impl<W: Write> BlockWriter<W> {
         if !self.block.is_empty() {
             self.write_block()?;
         }
+
         let mut end = self.position.to_le_bytes().to_vec();
         end.extend_from_slice(&self.sha.finalize());
         self.to.write_all(&0u32.to_le_bytes())?;
@@ -168,19 +172,21 @@ impl<R: Read> BlockReader<R> {
         from.read_exact(&mut magic)
             .map_err(|e| ends_early(&e, "its first bytes"))?;
         let format = match magic.strip_prefix(MAGIC) {
-            Some([format @ (FORMER | FORMAT)]) => *format,
+            Some([format @ (FORMER_FORMAT | FORMAT)]) => *format,
             Some([format]) => {
                 let why = format!(
-                    "it is a snapshot of format {format}; this version reads {FORMER} and {FORMAT}"
+                    "it is a snapshot of format {format}; this version reads {FORMER_FORMAT} and {FORMAT}"
                 );
                 return Err(damaged(why));
             }
             _ => return Err(damaged("it is no snapshot")),
         };
-        let (length, sum) = read_head(&mut from).map_err(|e| ends_early(&e, "its head"))?;
+
+        let (length, sum) = read_prefix(&mut from).map_err(|e| ends_early(&e, "its head"))?;
         if length > HEAD_BYTES_MAX {
             return Err(damaged("the head is damaged"));
         }
+
         let mut head = vec![0; length];
         from.read_exact(&mut head)
             .map_err(|e| ends_early(&e, "its head"))?;
@@ -189,19 +195,17 @@ impl<R: Read> BlockReader<R> {
         }
         let head = Head::decode(format, &head)
             .map_err(|e| damaged(format!("the head can't be read: {e}")))?;
-        let (block, sha) = (Vec::new(), Sha256::new());
-        Ok((
-            BlockReader {
-                from,
-                format,
-                block,
-                read: 0,
-                position: 0,
-                sha,
-                ended: None,
-            },
-            head,
-        ))
+
+        let reader = BlockReader {
+            from,
+            format,
+            block: Vec::new(),
+            read: 0,
+            position: 0,
+            sha: Sha256::new(),
+            ended: None,
+        };
+        Ok((reader, head))
     }
 
     /// Reads on to the end. Checks that the application has read everything and that nothing is
@@ -211,6 +215,7 @@ impl<R: Read> BlockReader<R> {
         if self.read < self.block.len() {
             return Err(unread());
         }
+
         loop {
             match self.ended {
                 Some(sha) => return Ok(sha),
@@ -233,11 +238,14 @@ impl<R: Read> BlockReader<R> {
     fn next_block(&mut self) -> io::Result<()> {
         let position = self.position;
         let cut = |e: io::Error| ends_early(&e, &format!("the block at {position}"));
-        let (length, sum) = read_head(&mut self.from).map_err(cut)?;
+        let (length, sum) = read_prefix(&mut self.from).map_err(cut)?;
         self.read = 0;
+
+        // A length of 0 marks the end.
         if length == 0 {
             let mut end = vec![0; if self.format == FORMAT { 8 + 32 } else { 8 }];
             self.from.read_exact(&mut end).map_err(cut)?;
+
             let sha = self.sha.finalize_reset();
             let (total, stored) = end.split_at(8);
             let same = stored.is_empty() || stored == &sha[..];
@@ -246,24 +254,21 @@ impl<R: Read> BlockReader<R> {
                     "the end, after {position} bytes of state, does not fit the blocks"
                 )));
             }
+
             self.block.clear();
             self.ended = Some(sha.into());
             return Ok(());
         }
+
         if length > BLOCK_BYTES {
-            return Err(damaged(format!(
-                "the block at {} is damaged",
-                self.position
-            )));
+            return Err(damaged(format!("the block at {position} is damaged")));
         }
         self.block.resize(length, 0);
         self.from.read_exact(&mut self.block).map_err(cut)?;
         if checksum(self.position, &self.block) != sum {
-            return Err(damaged(format!(
-                "the block at {} is damaged",
-                self.position
-            )));
+            return Err(damaged(format!("the block at {position} is damaged")));
         }
+
         self.sha.update(&self.block);
         self.position += length as u64;
         Ok(())
@@ -278,7 +283,8 @@ fn ends_early(e: &io::Error, at: &str) -> io::Error {
     }
 }
 
-fn read_head(from: &mut impl Read) -> io::Result<(usize, u32)> {
+/// Reads the length and the checksum that precede the head, each block and the end.
+fn read_prefix(from: &mut impl Read) -> io::Result<(usize, u32)> {
     let mut head = [0; 8];
     from.read_exact(&mut head)?;
     let (length, sum) = head.split_at(4);
@@ -291,6 +297,7 @@ impl<R: Read> Read for BlockReader<R> {
         if self.read == self.block.len() && self.ended.is_none() {
             self.next_block()?;
         }
+
         let rest = &self.block[self.read..];
         let taken = rest.len().min(into.len());
         into[..taken].copy_from_slice(&rest[..taken]);

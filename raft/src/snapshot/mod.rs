@@ -7,7 +7,7 @@
 
 pub(super) mod backup;
 mod file;
-mod steady;
+mod syncing_file;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Write};
@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::entry::LogId;
 use crate::machine::{FrozenState, StateMachine};
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use file::fuzz;
 pub(crate) use file::{BlockReader, BlockWriter, FORMAT, Head};
-use steady::SteadyFile;
+use syncing_file::SyncingFile;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -52,6 +52,7 @@ impl SnapshotFile {
             file: self.file.clone(),
             at: offset,
         };
+
         let mut read = 0;
         while read < into.len() {
             match io::Read::read(&mut from, &mut into[read..])? {
@@ -93,7 +94,8 @@ impl SnapshotFile {
     pub(crate) fn copy_state(&self, to: &mut dyn Write) -> io::Result<()> {
         let mut reader = self.reader()?;
         io::copy(&mut reader, to)?;
-        reader.finish().map(|_| ())
+        reader.finish()?;
+        Ok(())
     }
 
     /// Checks every block. Blocks.
@@ -102,14 +104,12 @@ impl SnapshotFile {
     }
 
     fn reader(&self) -> io::Result<BlockReader<BufReader<PositionedReader>>> {
-        let from = BufReader::with_capacity(
-            BUFFER_BYTES,
-            PositionedReader {
-                file: self.file.clone(),
-                at: 0,
-            },
-        );
-        Ok(BlockReader::new(from)?.0)
+        let from = PositionedReader {
+            file: self.file.clone(),
+            at: 0,
+        };
+        let (reader, _head) = BlockReader::new(BufReader::with_capacity(BUFFER_BYTES, from))?;
+        Ok(reader)
     }
 }
 
@@ -131,15 +131,16 @@ impl io::Read for PositionedReader {
 pub(crate) struct Snapshots {
     pub(crate) dir: PathBuf,
     /// Stops snapshots before they use up the reserve.
-    pub(crate) space: Arc<Headroom>,
+    pub(crate) space: Arc<SpaceMonitor>,
     current: Mutex<Option<SnapshotFile>>,
+    /// Number in the name of the next temporary file.
     names: AtomicU64,
 }
 
 /// A snapshot that another member is sending.
 pub(crate) struct IncomingSnapshot {
-    space: Arc<Headroom>,
-    file: SteadyFile,
+    space: Arc<SpaceMonitor>,
+    file: SyncingFile,
     path: PathBuf,
     temporary: TemporaryFile,
 }
@@ -149,7 +150,7 @@ impl Snapshots {
     ///
     /// Only the newest one counts, because the log behind an older one is purged. Every block of it
     /// is checked, so that damage can be told from an application that can't read its own state.
-    pub(crate) fn open(dir: &Path, space: Arc<Headroom>) -> io::Result<Snapshots> {
+    pub(crate) fn open(dir: &Path, space: Arc<SpaceMonitor>) -> io::Result<Snapshots> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();
@@ -159,15 +160,19 @@ impl Snapshots {
                 _ => {}
             }
         }
+
         // The names contain zero-padded indices, so they sort as the indices do.
         found.sort();
         let newest = found.pop();
         for older in found {
             std::fs::remove_file(older)?;
         }
+
         let current = newest.map(|path| open_file(&path)).transpose()?;
         if let Some(snapshot) = &current {
-            snapshot.verify().map_err(|e| named(&snapshot.path, &e))?;
+            snapshot
+                .verify()
+                .map_err(|e| with_path(&snapshot.path, &e))?;
         }
         Ok(Snapshots {
             dir: dir.to_owned(),
@@ -198,6 +203,7 @@ impl Snapshots {
     pub(crate) fn write(&self, head: Head, frozen: &dyn FrozenState) -> io::Result<SnapshotFile> {
         let temporary = TemporaryFile(self.temporary());
         let file = write_file(&temporary.0, &head, frozen, &self.space)?;
+
         let path = temporary.0.clone();
         let written = SnapshotFile {
             head,
@@ -217,9 +223,11 @@ impl Snapshots {
         {
             return Ok(current.clone());
         }
-        let path = self.dir.join(name(snapshot.head.meta.last_log_id));
+
+        let path = self.dir.join(file_name(snapshot.head.meta.last_log_id));
         std::fs::rename(&snapshot.path, &path)?;
         File::open(&self.dir)?.sync_all()?;
+
         let installed = SnapshotFile {
             head: snapshot.head.clone(),
             file: snapshot.file.clone(),
@@ -236,17 +244,19 @@ impl Snapshots {
     /// Creates a file for a snapshot of `bytes` bytes that another member sends.
     pub(crate) fn receive(&self, bytes: u64) -> io::Result<IncomingSnapshot> {
         if !self.space.has_room_for(bytes) {
-            let (free, dir) = (self.space.last_checked().free, self.dir.display());
+            let free = self.space.last_checked().free;
+            let dir = self.dir.display();
             let what = format!(
                 "no space for a snapshot of {bytes} bytes in {dir}: {free} are free; free some there"
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
+
         let path = self.temporary();
         let file = create(&path)?;
         Ok(IncomingSnapshot {
             space: self.space.clone(),
-            file: SteadyFile::new(file),
+            file: SyncingFile::new(file),
             temporary: TemporaryFile(path.clone()),
             path,
         })
@@ -262,6 +272,7 @@ impl IncomingSnapshot {
     /// Syncs the file and checks every block of it. Blocks.
     pub(crate) fn finish(self) -> io::Result<SnapshotFile> {
         self.file.finish()?;
+
         let mut snapshot = open_file(&self.path)?;
         snapshot.verify()?;
         snapshot.temporary = Some(Arc::new(self.temporary));
@@ -275,18 +286,17 @@ pub(crate) fn write_file(
     path: &Path,
     head: &Head,
     frozen: &dyn FrozenState,
-    space: &Headroom,
+    space: &SpaceMonitor,
 ) -> io::Result<File> {
-    let file =
-        BufWriter::with_capacity(BUFFER_BYTES, space.checked(SteadyFile::new(create(path)?)));
-    let mut writer = BlockWriter::new(file, head)?;
+    let file = space.checked(SyncingFile::new(create(path)?));
+    let mut writer = BlockWriter::new(BufWriter::with_capacity(BUFFER_BYTES, file), head)?;
     frozen.write_to(&mut writer)?;
-    writer
-        .finish()?
+
+    let buffered = writer.finish()?;
+    let checked = buffered
         .into_inner()
-        .map_err(io::IntoInnerError::into_error)?
-        .into_inner()
-        .finish()
+        .map_err(io::IntoInnerError::into_error)?;
+    checked.into_inner().finish()
 }
 
 fn create(path: &Path) -> io::Result<File> {
@@ -300,7 +310,7 @@ fn create(path: &Path) -> io::Result<File> {
 /// Opens a snapshot and reads its head. Blocks.
 pub(crate) fn open_file(path: &Path) -> io::Result<SnapshotFile> {
     let file = File::open(path)?;
-    let (_, head) = BlockReader::new(BufReader::new(&file)).map_err(|e| named(path, &e))?;
+    let (_, head) = BlockReader::new(BufReader::new(&file)).map_err(|e| with_path(path, &e))?;
     Ok(SnapshotFile {
         head,
         file: Arc::new(file),
@@ -309,12 +319,13 @@ pub(crate) fn open_file(path: &Path) -> io::Result<SnapshotFile> {
     })
 }
 
-fn named(path: &Path, e: &io::Error) -> io::Error {
+fn with_path(path: &Path, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{}: {e}", path.display()))
 }
 
-fn name(last: Option<LogId>) -> String {
-    let (index, term) = last.map_or((0, 0), |id| (id.index, id.leader_id.term));
+fn file_name(last: Option<LogId>) -> String {
+    let index = last.map_or(0, |id| id.index);
+    let term = last.map_or(0, |id| id.leader_id.term);
     format!("{index:020}-{term:020}.snapshot")
 }
 

@@ -47,7 +47,8 @@ impl SimulatedCluster {
     /// Starts a cluster for the first time.
     pub(super) async fn start(plan: Plan) -> SimulatedCluster {
         simulation::enter();
-        let (dir, links) = (tempfile::tempdir().unwrap(), Links::new(plan.round_trip));
+        let dir = tempfile::tempdir().unwrap();
+        let links = Links::new(plan.round_trip);
         let mut world = SimulatedCluster {
             dir,
             links,
@@ -303,7 +304,8 @@ async fn leadership_is_handed_over_on_slow_disks_far_apart() {
     .await;
     let (leader, _) = world.leader().await;
     world.calm_down().await;
-    let (to, term) = (1 + leader % 3, world.term());
+    let to = 1 + leader % 3;
+    let term = world.term();
     world.nodes[&leader].transfer_leader(to).await.unwrap();
     assert_eq!(world.leader_without(&[leader]).await.0, to);
     assert_eq!(world.term(), term + 1, "one election is enough");
@@ -363,7 +365,8 @@ async fn measure_elections() {
             ..NEARBY
         };
         let mut world = SimulatedCluster::start(plan).await;
-        let (mut took, mut refused) = (Vec::new(), 0);
+        let mut took = Vec::new();
+        let mut refused = 0;
         for _ in 0..20 {
             took.push(world.replace().await);
             refused += world.refusals(ms(1000)).await;

@@ -76,7 +76,8 @@ pub(super) struct Dialer {
 impl Connect for Dialer {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            let (links, ends) = (&self.links, (self.from, address.parse().unwrap()));
+            let links = &self.links;
+            let ends = (self.from, address.parse().unwrap());
             *links.attempts.lock().unwrap().entry(ends).or_default() += 1;
             sleep(links.round_trip).await;
             links.healed(ends).await;

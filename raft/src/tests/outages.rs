@@ -99,7 +99,9 @@ async fn check_attempts(world: &SimulatedCluster, away: &[NodeId], fault: Fault,
     };
     let load: Vec<_> = world.nodes.values().map(work).collect();
     sleep(Duration::from_secs(seconds)).await;
-    load.iter().for_each(tokio::task::JoinHandle::abort);
+    for task in &load {
+        task.abort();
+    }
     let mut attempts = world.links.take_attempts();
     attempts.retain(|(_, to), _| away.contains(to));
     assert!(!attempts.is_empty(), "{fault:?}: the members keep trying");
@@ -151,7 +153,8 @@ async fn a_member_without_a_majority_makes_few_attempts_and_logs_each_absentee_o
 async fn a_member_that_returns_is_taken_back_before_it_stands_for_election() {
     let mut world = founded().await;
     let (leader, _) = world.leader().await;
-    let (away, term) = (leader % 3 + 1, world.term());
+    let away = leader % 3 + 1;
+    let term = world.term();
     for outage in [10, 1030, 5060, 10_090] {
         world.stop(away).await;
         let missed = world.nodes[&leader]

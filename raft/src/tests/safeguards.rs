@@ -17,7 +17,7 @@ use super::elections::{NEARBY, SimulatedCluster};
 use crate::NodeId;
 use crate::apply::{Applier, Progress};
 use crate::counters::ReplicaCounters;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::entry::{Data, Entry, LogId, TypeConfig, Vote, log_id};
 use crate::net::peer::{Peer, Peers};
 use crate::simulation::Disk;
@@ -76,9 +76,10 @@ impl Scene {
             .unwrap()
             .clone();
         let mut peers = Peers::new(local, Arc::default());
-        match for_snapshots {
-            true => peers.new_snapshot_client(self.follower, &record).await,
-            false => peers.new_client(self.follower, &record).await,
+        if for_snapshots {
+            peers.new_snapshot_client(self.follower, &record).await
+        } else {
+            peers.new_client(self.follower, &record).await
         }
     }
 
@@ -179,11 +180,9 @@ async fn a_leader_with_another_entry_in_the_place_of_an_applied_one_ends_the_rep
 
 /// Applier of a machine without a state, after the entries 0 and 1.
 async fn applier(dir: &std::path::Path) -> (Applier, Arc<ReplicaCounters>) {
-    let snapshots = Arc::new(Snapshots::open(dir, Arc::new(Headroom::new(dir, 0))).unwrap());
-    let (machine, counters) = (
-        Arc::new(Journal::default()),
-        Arc::<ReplicaCounters>::default(),
-    );
+    let snapshots = Arc::new(Snapshots::open(dir, Arc::new(SpaceMonitor::new(dir, 0))).unwrap());
+    let machine = Arc::new(Journal::default());
+    let counters = Arc::<ReplicaCounters>::default();
     let mut applier = Applier::new(
         "test".to_owned(),
         machine,
@@ -262,10 +261,8 @@ async fn a_deposed_leader_sends_no_append() {
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_of_committed_entries_is_answered_when_they_are_on_disk() {
     let scene = Scene::start().await;
-    let (leader, follower) = (
-        &scene.world.nodes[&scene.leader],
-        &scene.world.nodes[&scene.follower],
-    );
+    let leader = &scene.world.nodes[&scene.leader];
+    let follower = &scene.world.nodes[&scene.follower];
     Disk::of(&scene.world.settings(scene.follower, "data").data_dir).set_pace(|| SECOND);
     let began = Instant::now();
     let index = leader

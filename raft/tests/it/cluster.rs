@@ -34,10 +34,8 @@ async fn elects_applies_everywhere_and_shares_flushes() {
         assert_eq!(cluster.machine(id).map(), cluster.machine(leader).map());
     }
     let after = raft.counters();
-    let (entries, fsyncs) = (
-        after.entries_written - before.entries_written,
-        after.fsyncs.count - before.fsyncs.count,
-    );
+    let entries = after.entries_written - before.entries_written;
+    let fsyncs = after.fsyncs.count - before.fsyncs.count;
     assert!(
         fsyncs * 5 < entries,
         "{entries} entries took {fsyncs} flushes"

@@ -43,7 +43,9 @@ async fn victim() {
     cluster.leader().await;
     let (to, mut acknowledged) = tokio::sync::mpsc::unbounded_channel();
     for task in 0..16 {
-        let (raft, to, round) = (cluster.raft(1), to.clone(), round.clone());
+        let raft = cluster.raft(1);
+        let to = to.clone();
+        let round = round.clone();
         tokio::spawn(async move {
             for nth in 0u64.. {
                 let name = format!("{round}-{task}-{nth}");

@@ -44,12 +44,14 @@ async fn measure(engine: LogEngine, callers: usize, data_bytes: usize) {
     }
     let leader = cluster.leader().await;
     let raft = cluster.raft(leader);
-    let (before, written_before) = (raft.counters(), bytes_written());
+    let before = raft.counters();
+    let written_before = bytes_written();
     let end = Instant::now() + FOR;
     let calls = (0..callers).map(|caller| {
         let raft = raft.clone();
         tokio::spawn(async move {
-            let (command, mut took) = (set(&format!("r{caller}"), vec![1; data_bytes]), Vec::new());
+            let command = set(&format!("r{caller}"), vec![1; data_bytes]);
+            let mut took = Vec::new();
             while Instant::now() < end {
                 let began = Instant::now();
                 raft.propose(command.clone()).await.unwrap();
@@ -64,10 +66,12 @@ async fn measure(engine: LogEngine, callers: usize, data_bytes: usize) {
         .flat_map(Result::unwrap)
         .collect();
     took.sort_unstable();
-    let (after, written) = (raft.counters(), bytes_written() - written_before);
+    let after = raft.counters();
+    let written = bytes_written() - written_before;
     let entries = after.entries_written - before.entries_written;
     let fsyncs = after.fsyncs.count - before.fsyncs.count;
-    let (per_entry, disk) = (written / 3 / entries, after.log_bytes / entries);
+    let per_entry = written / 3 / entries;
+    let disk = after.log_bytes / entries;
     cluster.stop(leader).await;
     let began = Instant::now();
     cluster.start(leader).await;
@@ -102,7 +106,8 @@ async fn measure_reads_and_fail_over() {
     let leader = cluster.leader().await;
     for (who, id) in [("leader", leader), ("follower", 1 + leader % 3)] {
         for callers in [1, 64] {
-            let (raft, end) = (cluster.raft(id), Instant::now() + Duration::from_secs(1));
+            let raft = cluster.raft(id);
+            let end = Instant::now() + Duration::from_secs(1);
             let calls = (0..callers).map(|_| async {
                 let mut reads = 0u64;
                 while Instant::now() < end {

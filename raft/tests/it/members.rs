@@ -149,7 +149,8 @@ async fn no_request_succeeds_for_a_member_that_has_lost_its_directory() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
     let leader = cluster.leader().await;
-    let (voter, learner) = (leader % 3 + 1, 4);
+    let voter = leader % 3 + 1;
+    let learner = 4;
     let add = async |cluster: &Cluster, id| {
         cluster
             .change(|raft| async move { raft.add_learner(id, &name(id)).await })
@@ -247,10 +248,8 @@ async fn a_removed_member_is_told_disturbs_nobody_and_does_not_start_again() {
     if here != leader {
         is_removed(&cluster, here).await;
     }
-    let (leader, term) = (
-        cluster.leader().await,
-        cluster.raft(cluster.leader().await).status().term,
-    );
+    let leader = cluster.leader().await;
+    let term = cluster.raft(cluster.leader().await).status().term;
     cluster.start(away).await;
     is_removed(&cluster, away).await;
     assert_eq!(
@@ -285,7 +284,8 @@ async fn a_removed_member_is_told_disturbs_nobody_and_does_not_start_again() {
 async fn no_change_takes_the_majority_away() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
-    let (dead, alive) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let dead = 1 + leader % 3;
+    let alive = 1 + (leader + 1) % 3;
     cluster.stop(dead).await;
     // Of the leader and the stopped node, only the leader would answer.
     let refused = cluster

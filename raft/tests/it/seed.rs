@@ -119,7 +119,8 @@ async fn a_seed_becomes_a_cluster_of_its_own_above_every_index_of_the_old_one() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_on_a_seed_that_was_interrupted_anywhere_begins_again() {
     let mut grown = seeded().await;
-    let (untouched, dir) = (grown.dir.path().join("untouched"), grown.data_dir(1));
+    let untouched = grown.dir.path().join("untouched");
+    let dir = grown.data_dir(1);
     copy_all(&dir, &untouched);
     grown.start(1).await;
     grown.set("grown", "x").await;
@@ -127,7 +128,8 @@ async fn a_start_on_a_seed_that_was_interrupted_anywhere_begins_again() {
     // A node that never did anything has the same log as an interrupted start.
     let mut idle = Cluster::new([1]);
     let mut joins = idle.settings(1);
-    (joins.join, joins.founders) = (true, Default::default());
+    joins.join = true;
+    joins.founders = Default::default();
     idle.start_with(joins).await.unwrap();
     idle.stop(1).await;
 

@@ -87,7 +87,8 @@ async fn a_receiver_that_is_killed_in_the_middle_begins_again() {
     cluster.start(away).await;
     until("it has a part", || receives(&cluster, away).then_some(())).await;
     // A copy of the directory at some moment has what a kill would leave.
-    let (dir, killed) = (cluster.data_dir(away), cluster.dir.path().join("killed"));
+    let dir = cluster.data_dir(away);
+    let killed = cluster.dir.path().join("killed");
     copy_all(&dir, &killed);
     cluster.stop(away).await;
     std::fs::remove_dir_all(&dir).unwrap();
@@ -118,7 +119,8 @@ async fn a_slow_member_that_answers_is_sent_entries_and_no_snapshots() {
     let mut cluster = Cluster::new(1..=3);
     // Entries are kept only for members that are being streamed to. So an append must be sent and
     // answered, even by a busy machine, before the stream is given up.
-    let (append_bytes_max, answer_within) = (128 * 1024, patience());
+    let append_bytes_max = 128 * 1024;
+    let answer_within = patience();
     cluster.limits = Limits {
         snapshot_every_entries: 200,
         entries_kept_after_snapshot: 10,

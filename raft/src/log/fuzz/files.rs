@@ -1,6 +1,7 @@
 //! Fuzz target for the files of a log: the engine writes them, one is damaged, and the log is
 //! opened again.
 
+use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -43,12 +44,14 @@ pub(crate) fn files(data: &[u8]) {
     let Ok(drawn) = DamagedLog::arbitrary_take_rest(Unstructured::new(data)) else {
         return;
     };
+
     let scratch = scratch();
     let dir = &scratch.0;
     let writes = &drawn.writes[..drawn.writes.len().min(WRITES_MAX)];
     let after = write(dir, writes);
     let newest = after.len() - 1;
     let acknowledged = newest.saturating_sub(usize::from(drawn.unacknowledged) % 4);
+
     let mut files = chunks(dir).expect("the directory can be read");
     files.reverse();
     let file = &files[usize::from(drawn.file) % files.len()];
@@ -71,6 +74,7 @@ fn write(dir: &Path, writes: &[Write]) -> Vec<(u64, LogContents)> {
     let mut log = open(dir, None).expect("an empty directory opens");
     let put = |log: &mut dyn Engine, record| log.write(record).expect("the disk takes it");
     put(log.as_mut(), Record::Owner(Owner { id: 1, nonce: 7 }));
+
     let mut after = vec![(log.end(), held(log.as_ref()))];
     for write in writes {
         let Some(record) = record(write, &after[after.len() - 1].1.log_state) else {
@@ -81,6 +85,7 @@ fn write(dir: &Path, writes: &[Write]) -> Vec<(u64, LogContents)> {
         flushing().expect("the disk takes it");
         after.push((log.end(), held(log.as_ref())));
     }
+
     let flushing = log.flush(true).expect("the disk takes it");
     flushing().expect("the disk takes it");
     after
@@ -102,6 +107,7 @@ fn record(write: &Write, log_state: &LogState) -> Option<Record> {
         append(7, next, bytes, &mut entries);
         Record::Append(entries.into())
     };
+
     match write {
         Write::Vote { term, committed } => {
             let leader_id = log_id((*term).into(), 0).leader_id;
@@ -158,8 +164,8 @@ fn open(dir: &Path, durable: Option<u64>) -> Result<Box<dyn Engine>, RecoveryErr
 }
 
 /// Opens a log as a starting member does.
-fn reopen(dir: &Path, durable: Option<u64>) -> Result<LogContents, String> {
-    let log = open(dir, durable).map_err(|refused| refused.to_string())?;
+fn reopen(dir: &Path, durable: Option<u64>) -> Result<LogContents, Box<dyn Error>> {
+    let log = open(dir, durable)?;
     load(log.as_ref(), Limits::default().log_cache_bytes)?;
     Ok(held(log.as_ref()))
 }
@@ -172,6 +178,7 @@ fn scratch() -> Scratch {
     } else {
         std::env::temp_dir()
     };
+
     let dir = base.join(format!(
         "switchboard-fuzz-{}-{:?}",
         std::process::id(),

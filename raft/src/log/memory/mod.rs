@@ -28,7 +28,10 @@ impl MemoryEngine {
         let mut state = disk.state();
         match durable {
             // A log is only created in an empty directory.
-            None => (state.durable, state.pending) = (LogContents::default(), Vec::new()),
+            None => {
+                state.durable = LogContents::default();
+                state.pending = Vec::new();
+            }
             Some(end) if state.durable.end < end => {
                 let what = format!(
                     "it was durable up to {end}, and ends at {}",
@@ -42,6 +45,7 @@ impl MemoryEngine {
             }
             Some(_) => {}
         }
+
         let written = state.durable.clone();
         drop(state);
         Ok(MemoryEngine { written, disk })
@@ -61,6 +65,7 @@ impl Engine for MemoryEngine {
                 .collect(),
             record => vec![record],
         };
+
         let mut state = self.disk.state();
         for record in singly {
             state.pending.push(record.clone());
@@ -76,6 +81,7 @@ impl Engine for MemoryEngine {
             if state.failing {
                 return Err(io::Error::other("the simulated disk fails"));
             }
+
             // Nothing else is written while a flush is under way.
             let all = state.pending.len();
             match state.flaw {

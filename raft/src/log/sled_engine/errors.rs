@@ -29,9 +29,9 @@ pub(super) fn damaged(what: String) -> io::Error {
 }
 
 /// Calls sled. It panics if it finds something unexpected, which becomes an ordinary error here.
-pub(super) fn guarded<T>(ask: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
+pub(super) fn call_sled<T>(ask: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
     match catch_unwind(AssertUnwindSafe(ask)) {
-        Ok(answer) => answer.map_err(of_sled),
+        Ok(answer) => answer.map_err(from_sled_error),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text
@@ -42,7 +42,7 @@ pub(super) fn guarded<T>(ask: impl FnOnce() -> sled::Result<T>) -> io::Result<T>
     }
 }
 
-fn of_sled(error: sled::Error) -> io::Error {
+fn from_sled_error(error: sled::Error) -> io::Error {
     match error {
         // This is how sled reports that the file is locked.
         sled::Error::Io(e) if e.to_string().contains("could not acquire lock") => {
@@ -61,13 +61,14 @@ fn of_sled(error: sled::Error) -> io::Error {
 }
 
 /// Errors of the system concern the disk, all others the data that was read.
-pub(super) fn refusal(dir: &Path, error: io::Error) -> RecoveryError {
+pub(super) fn recovery_error(dir: &Path, error: io::Error) -> RecoveryError {
     if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::WouldBlock {
         return RecoveryError::Io {
             path: dir.to_owned(),
             source: error,
         };
     }
+
     let offset = error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<Damage>())

@@ -38,8 +38,8 @@ use super::engine::{Engine, Entries, FlushCompletion, LogState, Record, Recovery
 use super::record::{DiskLogId, DiskPayload};
 use crate::counters::LogCounters;
 use crate::settings::Limits;
-use errors::{damaged, guarded, refusal};
-use stored::{Reader, StoredLogState, key};
+use errors::{call_sled, damaged, recovery_error};
+use stored::{ChainEnd, Reader, StoredLogState, key};
 
 /// Size of the segments in sled's file, unless the settings ask for smaller log files. Space is
 /// reused by whole segments.
@@ -83,6 +83,12 @@ pub(super) struct SledEngine {
     unsynced_max: usize,
 }
 
+/// Amount that one step has removed from the tree.
+struct Removal {
+    keys: usize,
+    bytes: u64,
+}
+
 impl SledEngine {
     pub(super) fn open(
         dir: &Path,
@@ -95,19 +101,21 @@ impl SledEngine {
             source,
         };
         if durable.is_some() {
-            all_there(dir)?;
+            check_files_exist(dir)?;
         }
+
         let segment_bytes = limits
             .log_chunk_bytes
             .next_power_of_two()
             .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        let db = open(dir, segment_bytes).map_err(|e| refusal(dir, e))?;
-        let log_state = guarded(|| db.open_tree(MARKS)).map_err(|e| refusal(dir, e))?;
-        let state = match guarded(|| log_state.get(MARKS)).map_err(|e| refusal(dir, e))? {
-            Some(value) => StoredLogState::decode(&value).map_err(|e| refusal(dir, e))?,
+        let db = open(dir, segment_bytes).map_err(|e| recovery_error(dir, e))?;
+
+        let log_state = call_sled(|| db.open_tree(MARKS)).map_err(|e| recovery_error(dir, e))?;
+        let state = match call_sled(|| log_state.get(MARKS)).map_err(|e| recovery_error(dir, e))? {
+            Some(value) => StoredLogState::decode(&value).map_err(|e| recovery_error(dir, e))?,
             None if durable.is_none() => StoredLogState::default(),
             None => {
-                return Err(refusal(
+                return Err(recovery_error(
                     dir,
                     damaged("the marks of the log are gone".to_owned()),
                 ));
@@ -119,8 +127,9 @@ impl SledEngine {
                 durable.unwrap_or(0),
                 state.sequence
             );
-            return Err(refusal(dir, damaged(what)));
+            return Err(recovery_error(dir, damaged(what)));
         }
+
         // From now on this node vouches for what it found, which after a kill may be in memory
         // only.
         let file = File::options()
@@ -134,6 +143,7 @@ impl SledEngine {
                 .and_then(|opened| opened.sync_all())
                 .map_err(fail)?;
         }
+
         let mut tree = SledEngine {
             entries: (*db).clone(),
             db,
@@ -146,12 +156,13 @@ impl SledEngine {
             unsynced: 0,
             unsynced_max: segment_bytes / 2 / AMPLIFICATION,
         };
+
         let cut = tree
             .remove_from(next_index(tree.state.log_state.last))
-            .map_err(|e| refusal(dir, e))?;
+            .map_err(|e| recovery_error(dir, e))?;
         // Reads the purged entries that are still there, so that damage in them ends the start and
         // not a later commit.
-        while tree.tidy().map_err(|e| refusal(dir, e))? {}
+        while tree.tidy().map_err(|e| recovery_error(dir, e))? {}
         if cut > 0 {
             warn!(dir = %dir.display(), bytes = cut, "cut a torn write off the log");
             counters.cut(cut);
@@ -163,7 +174,7 @@ impl SledEngine {
         for (id, payload) in entries {
             let (bytes, sum) = stored::encode(self.state.chain, id, &payload)?;
             for (part, value) in bytes.chunks(self.part_bytes).enumerate() {
-                guarded(|| self.entries.insert(key(id.index, part), value))?;
+                call_sled(|| self.entries.insert(key(id.index, part), value))?;
                 self.wrote(value.len())?;
             }
             self.state.chain = sum;
@@ -175,18 +186,22 @@ impl SledEngine {
     fn truncate_from(&mut self, index: u64) -> io::Result<()> {
         let purged = self.state.log_state.purged;
         if index == next_index(purged) {
-            (self.state.log_state.last, self.state.chain) = (purged, 0);
+            self.state.log_state.last = purged;
+            self.state.chain = 0;
         } else {
             let mut reader = Reader::new(&self.entries, index - 1..index, None);
-            let ((id, _), sum) = reader
+            let last = reader
                 .next()
                 .unwrap_or_else(|| Err(stored::missing(index - 1)))?;
-            (self.state.log_state.last, self.state.chain) = (Some(id), sum);
+            self.state.log_state.last = Some(last.id);
+            self.state.chain = last.sum;
         }
+
         // The log state comes first, before the entries go and others take their places: entries
         // beyond the last one do not count.
         self.save_log_state()?;
-        self.remove_from(index).map(drop)
+        self.remove_from(index)?;
+        Ok(())
     }
 
     fn purge_upto(&mut self, upto: DiskLogId) -> io::Result<()> {
@@ -196,6 +211,7 @@ impl SledEngine {
             log_state.last = Some(upto);
             self.state.chain = 0;
         }
+
         self.untidy = true;
         // The log state comes first, before any entry goes, so that no restart finds a gap.
         self.save_log_state()
@@ -204,7 +220,7 @@ impl SledEngine {
     fn save_log_state(&mut self) -> io::Result<()> {
         self.state.sequence += 1;
         let value = self.state.encode()?;
-        guarded(|| self.log_state.insert(MARKS, value.as_slice()))?;
+        call_sled(|| self.log_state.insert(MARKS, value.as_slice()))?;
         self.changed = false;
         self.wrote(value.len())
     }
@@ -213,38 +229,42 @@ impl SledEngine {
     fn remove_from(&mut self, index: u64) -> io::Result<u64> {
         let mut removed = 0;
         loop {
-            let (keys, bytes) = self.remove_some(index..u64::MAX)?;
-            removed += bytes;
-            if keys < TIDY_KEYS {
+            let step = self.remove_some(index..u64::MAX)?;
+            removed += step.bytes;
+            if step.keys < TIDY_KEYS {
                 return Ok(removed);
             }
         }
     }
 
-    /// Removes the first keys of a range. Returns the number of keys and of bytes.
-    fn remove_some(&mut self, range: Range<u64>) -> io::Result<(usize, u64)> {
+    /// Removes the first keys of a range.
+    fn remove_some(&mut self, range: Range<u64>) -> io::Result<Removal> {
         let range = key(range.start, 0)..key(range.end, 0);
-        let keys = guarded(|| {
+        let keys = call_sled(|| {
             self.entries
                 .range(range)
                 .keys()
                 .take(TIDY_KEYS)
                 .collect::<sled::Result<Vec<_>>>()
         })?;
+
         let mut bytes = 0;
         for key in &keys {
-            let removed = guarded(|| self.entries.remove(key))?.map_or(0, |value| value.len());
+            let removed = call_sled(|| self.entries.remove(key))?.map_or(0, |value| value.len());
             bytes += removed as u64;
             self.wrote(removed)?;
         }
-        Ok((keys.len(), bytes))
+        Ok(Removal {
+            keys: keys.len(),
+            bytes,
+        })
     }
 
     /// Counts written bytes, and syncs when as many are unsynced as may be lost at once.
     fn wrote(&mut self, bytes: usize) -> io::Result<()> {
         self.unsynced += stored::KEY_BYTES + bytes;
         if self.unsynced >= self.unsynced_max {
-            guarded(|| self.db.flush())?;
+            call_sled(|| self.db.flush())?;
             sync_data(&self.file)?;
             self.unsynced = 0;
         }
@@ -275,31 +295,39 @@ impl Engine for SledEngine {
         if !sync {
             return Ok(Box::new(|| Ok(())));
         }
+
         if self.changed {
             self.save_log_state()?;
         }
         self.unsynced = 0;
-        let (db, file) = (self.db.clone(), self.file.clone());
+
+        let db = self.db.clone();
+        let file = self.file.clone();
         Ok(Box::new(move || {
-            guarded(|| db.flush())?;
+            call_sled(|| db.flush())?;
             sync_data(&file)
         }))
     }
 
     fn tidy(&mut self) -> io::Result<bool> {
         if self.untidy {
-            let (keys, _) = self.remove_some(0..next_index(self.state.log_state.purged))?;
-            self.untidy = keys == TIDY_KEYS;
+            let step = self.remove_some(0..next_index(self.state.log_state.purged))?;
+            self.untidy = step.keys == TIDY_KEYS;
         }
         Ok(self.untidy)
     }
 
     fn read(&self, range: Range<u64>) -> Entries<'_> {
         let log_state = &self.state.log_state;
-        let range = range.start.max(next_index(log_state.purged))
-            ..range.end.min(next_index(log_state.last));
-        let last = log_state.last.map(|last| (last.index, self.state.chain));
-        Box::new(Reader::new(&self.entries, range, last).map(|item| item.map(|(entry, _)| entry)))
+        let start = range.start.max(next_index(log_state.purged));
+        let end = range.end.min(next_index(log_state.last));
+        let last = log_state.last.map(|last| ChainEnd {
+            index: last.index,
+            sum: self.state.chain,
+        });
+
+        let reader = Reader::new(&self.entries, start..end, last);
+        Box::new(reader.map(|item| item.map(|entry| (entry.id, entry.payload))))
     }
 
     fn end(&self) -> u64 {
@@ -325,7 +353,7 @@ fn next_index(id: Option<DiskLogId>) -> u64 {
 }
 
 /// Refuses a log with missing files, before sled creates new ones in their place.
-fn all_there(dir: &Path) -> Result<(), RecoveryError> {
+fn check_files_exist(dir: &Path) -> Result<(), RecoveryError> {
     for name in ["conf", "db"] {
         let file = dir.join(name);
         let found = match std::fs::metadata(&file) {
@@ -351,10 +379,11 @@ fn open(dir: &Path, segment_bytes: usize) -> io::Result<sled::Db> {
         .cache_capacity(PAGE_CACHE_BYTES)
         // The log's writer thread flushes.
         .flush_every_ms(None);
+
     let mut attempts = 0;
     loop {
         attempts += 1;
-        match guarded(|| config.open()) {
+        match call_sled(|| config.open()) {
             // The directory belongs to this process alone, so an earlier instance of this log still
             // holds the lock.
             Err(e)

@@ -11,7 +11,7 @@ use std::ops::Range;
 use raft_log::codeq::{Decode, Encode};
 use sled::IVec;
 
-use super::errors::{damaged, guarded};
+use super::errors::{call_sled, damaged};
 use crate::log::engine::LogState;
 use crate::log::record::{
     DiskLogId, DiskPayload, DiskVote, HEAD_BYTES, LOG_ID_BYTES, Owner, length_in_head,
@@ -56,6 +56,7 @@ pub(super) fn encode(
     let mut bytes = vec![0; SUMS_BYTES];
     id.encode(&mut bytes)?;
     payload.encode(&mut bytes)?;
+
     let sum = sum_of(previous, &bytes[SUMS_BYTES..]);
     bytes[..4].copy_from_slice(&previous.to_be_bytes());
     bytes[4..SUMS_BYTES].copy_from_slice(&sum.to_be_bytes());
@@ -66,14 +67,34 @@ pub(super) fn encode(
 pub(super) struct Reader {
     parts: Peekable<sled::Iter>,
     previous: Option<u32>,
-    /// Index and sum that the last entry of the log must have.
-    last: Option<(u64, u32)>,
+    last: Option<ChainEnd>,
 }
 
-type StoredEntry = ((DiskLogId, DiskPayload), u32);
+/// Index and sum that the last entry of the log must have.
+#[derive(Clone, Copy)]
+pub(super) struct ChainEnd {
+    pub(super) index: u64,
+    pub(super) sum: u32,
+}
+
+/// An entry that has passed its checks.
+pub(super) struct StoredEntry {
+    pub(super) id: DiskLogId,
+    pub(super) payload: DiskPayload,
+    pub(super) sum: u32,
+}
+
+/// One value of the tree.
+struct Part {
+    /// Index of the entry.
+    index: u64,
+    /// Position among the parts of the entry, from 0.
+    number: u32,
+    value: IVec,
+}
 
 impl Reader {
-    pub(super) fn new(tree: &sled::Tree, range: Range<u64>, last: Option<(u64, u32)>) -> Reader {
+    pub(super) fn new(tree: &sled::Tree, range: Range<u64>, last: Option<ChainEnd>) -> Reader {
         let keys = key(range.start, 0)..key(range.end.max(range.start), 0);
         Reader {
             parts: tree.range(keys).peekable(),
@@ -82,48 +103,59 @@ impl Reader {
         }
     }
 
-    fn part(&mut self) -> io::Result<Option<(u64, u32, IVec)>> {
-        let Some((key, value)) = guarded(|| self.parts.next().transpose())? else {
+    fn part(&mut self) -> io::Result<Option<Part>> {
+        let Some((key, value)) = call_sled(|| self.parts.next().transpose())? else {
             return Ok(None);
         };
         match key.split_at_checked(8) {
             Some((index, part)) if part.len() == 4 => {
                 let index =
                     u64::from_be_bytes(index.try_into().expect("eight bytes were split off"));
-                Ok(Some((index, word(part), value)))
+                Ok(Some(Part {
+                    index,
+                    number: word(part),
+                    value,
+                }))
             }
             _ => Err(damaged(format!("{key:?} is no key of an entry"))),
         }
     }
 
     fn entry(&mut self) -> io::Result<Option<StoredEntry>> {
-        let Some((index, first, value)) = self.part()? else {
+        let Some(first) = self.part()? else {
             return Ok(None);
         };
+
+        let index = first.index;
         let incomplete = |what: &str| damaged(format!("entry {index} {what}"));
-        let head = value
+        let head = first
+            .value
             .get(BEFORE_DATA_BYTES - HEAD_BYTES..BEFORE_DATA_BYTES)
-            .filter(|_| first == 0);
+            .filter(|_| first.number == 0);
         let head = head.ok_or_else(|| incomplete("lacks its beginning"))?;
         let head = head.try_into().expect("the range has the size of a head");
         let length = length_in_head(head).ok_or_else(|| incomplete("has a damaged head"))?;
-        let mut bytes = value.to_vec();
-        for part in 1.. {
+
+        let mut bytes = first.value.to_vec();
+        for number in 1.. {
             if bytes.len() >= BEFORE_DATA_BYTES + length as usize {
                 break;
             }
             match self.part()? {
-                Some((of, nth, value)) if of == index && nth == part => {
-                    bytes.extend_from_slice(&value)
+                Some(part) if part.index == index && part.number == number => {
+                    bytes.extend_from_slice(&part.value);
                 }
                 _ => return Err(incomplete("lacks a part")),
             }
         }
+
         let (sums, body) = bytes.split_at(SUMS_BYTES);
-        let (previous, sum) = (word(&sums[..4]), word(&sums[4..]));
+        let previous = word(&sums[..4]);
+        let sum = word(&sums[4..]);
         let mut rest = body;
         let id = DiskLogId::decode(&mut rest)?;
         let payload = DiskPayload::decode(&mut rest)?;
+
         if !rest.is_empty() || id.index != index || sum != sum_of(previous, body) {
             return Err(incomplete("fails its checksum"));
         }
@@ -132,12 +164,13 @@ impl Reader {
         }
         if self
             .last
-            .is_some_and(|(last, expected)| last == index && expected != sum)
+            .is_some_and(|last| last.index == index && last.sum != sum)
         {
             return Err(incomplete("is not the one that was written last"));
         }
+
         self.previous = Some(sum);
-        Ok(Some(((id, payload), sum)))
+        Ok(Some(StoredEntry { id, payload, sum }))
     }
 }
 
@@ -164,6 +197,7 @@ impl StoredLogState {
         let mut bytes = vec![STATE_FORMAT];
         bytes.extend_from_slice(&self.sequence.to_be_bytes());
         bytes.extend_from_slice(&self.chain.to_be_bytes());
+
         let LogState {
             vote,
             last,
@@ -176,6 +210,7 @@ impl StoredLogState {
             id.encode(&mut bytes)?;
         }
         owner.encode(&mut bytes)?;
+
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_be_bytes());
         Ok(bytes)
     }
@@ -188,6 +223,7 @@ impl StoredLogState {
         if crc32fast::hash(covered) != u32::from_be_bytes(*sum) {
             return Err(bad("fail their checksum"));
         }
+
         let mut rest = match covered {
             [STATE_FORMAT, rest @ ..] if rest.len() >= 12 => rest,
             _ => return Err(bad("have an unknown form")),
@@ -197,8 +233,11 @@ impl StoredLogState {
         let chain = u32::decode(&mut *rest)?;
         let vote = Option::<DiskVote>::decode(&mut *rest)?;
         let mut id = || Option::<DiskLogId>::decode(&mut *rest);
-        let (last, committed, purged) = (id()?, id()?, id()?);
+        let last = id()?;
+        let committed = id()?;
+        let purged = id()?;
         let owner = Option::<Owner>::decode(&mut *rest)?;
+
         Ok(StoredLogState {
             log_state: LogState {
                 vote,

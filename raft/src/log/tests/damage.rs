@@ -34,10 +34,8 @@ async fn read_back(dir: &Path, engine: LogEngine) -> Result<LogContents, Recover
     let (mut store, closer) = opened(dir, engine, false)?;
     let purged = store.get_log_state().await.unwrap().last_purged_log_id;
     let mut reader = store.get_log_reader().await;
-    let (vote, entries) = (
-        reader.read_vote().await.unwrap(),
-        reader.try_get_log_entries(..).await.unwrap(),
-    );
+    let vote = reader.read_vote().await.unwrap();
+    let entries = reader.try_get_log_entries(..).await.unwrap();
     closer.close().await;
     Ok(LogContents {
         vote,
@@ -240,7 +238,8 @@ async fn a_torn_last_write_is_cut_and_nothing_else(engine: LogEngine) {
     let mark = dir_name(engine).join("end-mark");
     let mut unacknowledged = after.clone();
     unacknowledged.insert(mark, before[&dir_name(engine).join("end-mark")].clone());
-    let (from, to) = (written_bytes(&before[&file]), written_bytes(&after[&file]));
+    let from = written_bytes(&before[&file]);
+    let to = written_bytes(&after[&file]);
     assert!(from < to);
     for at in from..to {
         // Shorter, as after a kill or on a full disk. Below, of full length with zeros, as after a
@@ -333,7 +332,8 @@ async fn missing_and_empty_files_are_noticed(engine: LogEngine) {
 
 /// Checks an older version of the growing file, and a log that belongs to another node.
 async fn files_of_another_log_are_noticed(engine: LogEngine) {
-    let (dir, other) = (scratch(), scratch());
+    let dir = scratch();
+    let other = scratch();
     let whole = written(dir.path(), engine).await;
     written(other.path(), engine).await;
     let earlier = load(dir.path());

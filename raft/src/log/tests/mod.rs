@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::{LogCloser, LogOptions, LogStore, OpenedLog, Owner, RecoveryError, dir_in, open};
 use crate::apply::{Applier, Progress};
 use crate::counters::ReplicaCounters;
-use crate::disk::space::Headroom;
+use crate::disk::space::SpaceMonitor;
 use crate::entry::{Data, Entry, LeaderId, LogId, TypeConfig, Vote};
 use crate::machine::{FrozenState, StateMachine};
 use crate::settings::{Limits, LogEngine};
@@ -75,8 +75,8 @@ fn limits() -> Limits {
     }
 }
 
-fn space(dir: &Path) -> Arc<Headroom> {
-    Arc::new(Headroom::new(dir, 0))
+fn space(dir: &Path) -> Arc<SpaceMonitor> {
+    Arc::new(SpaceMonitor::new(dir, 0))
 }
 
 fn opened(
@@ -280,7 +280,7 @@ async fn entries_of_the_largest_size_are_kept(engine: LogEngine) {
 async fn nothing_is_acknowledged_before_it_is_on_disk(engine: LogEngine) {
     let dir = scratch();
     let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
-    let mark = || std::fs::read(super::end::path_in(&dir_in(dir.path(), engine))).unwrap();
+    let mark = || std::fs::read(super::end_mark::path_in(&dir_in(dir.path(), engine))).unwrap();
     // Many times, because the disk may overtake an acknowledgement that comes too early.
     for index in 0..200 {
         let before = mark();

@@ -81,7 +81,8 @@ impl Model {
                 self.term += 1;
                 let upto = id(self.term, self.next() + ahead);
                 self.entries.clear();
-                (self.purged, self.last) = (Some(upto), Some(upto));
+                self.purged = Some(upto);
+                self.last = Some(upto);
                 store.purge(upto).await.unwrap();
             }
         }

@@ -34,6 +34,7 @@ enum Change {
 pub(crate) fn files(data: &[u8]) {
     // Arbitrary bytes must neither cause a panic nor take more memory than there are bytes.
     drop(read(data));
+
     let Ok(DamagedSnapshot {
         cluster,
         blocks,
@@ -43,6 +44,7 @@ pub(crate) fn files(data: &[u8]) {
     else {
         return;
     };
+
     let head = head(cluster);
     let Ok(mut writer) = BlockWriter::new(Vec::new(), &head) else {
         return;
@@ -54,6 +56,7 @@ pub(crate) fn files(data: &[u8]) {
         writer.write_block().expect("memory takes all bytes");
         pieces.push(from..writer.to.len());
     }
+
     let written = writer.finish().expect("memory takes all bytes");
     let state = blocks.concat();
     assert_eq!(
@@ -78,17 +81,20 @@ fn changed(written: &[u8], pieces: &[std::ops::Range<usize>], change: &Change) -
     match *change {
         _ if pieces.is_empty() => {}
         Change::Nothing => {}
-        Change::Drop(nth) => drop(order.remove(place(nth))),
+        Change::Drop(nth) => {
+            order.remove(place(nth));
+        }
         Change::Repeat(nth) => order.insert(place(nth), place(nth)),
         Change::Swap(nth) => order.swap(place(nth), (place(nth) + 1) % pieces.len()),
     }
+
     let (Some(first), Some(last)) = (pieces.first(), pieces.last()) else {
         return written.to_vec();
     };
     let mut bytes = written[..first.start].to_vec();
-    order
-        .iter()
-        .for_each(|nth| bytes.extend_from_slice(&written[pieces[*nth].clone()]));
+    for nth in order {
+        bytes.extend_from_slice(&written[pieces[nth].clone()]);
+    }
     bytes.extend_from_slice(&written[last.end..]);
     bytes
 }

@@ -46,7 +46,8 @@ async fn one_node_grows_to_three_and_five_shrinks_and_grows_again_on_the_old_vol
         world.start_all().await;
         world.settle(voters).await;
     }
-    let (four, five) = (world.id(4), world.id(5));
+    let four = world.id(4);
+    let five = world.id(5);
     world.stop(5).await;
     world.remove(five).await;
     world.remove(four).await;
@@ -292,7 +293,8 @@ async fn crashes_partitions_and_lost_volumes_during_growth_lose_no_write_and_fou
     let mut lost = 0;
     for seed in 0..effort(2, 60) {
         println!("seed {seed}");
-        let (mut dice, mut world) = (Dice(seed), World::new(3));
+        let mut dice = Dice(seed);
+        let mut world = World::new(3);
         world.is_calm = false;
         world.start_all().await;
         for round in 0..40 {

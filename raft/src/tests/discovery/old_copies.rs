@@ -124,7 +124,8 @@ async fn a_copy_of_a_replaced_node_joins_as_a_new_one() {
 async fn a_copy_from_the_middle_of_growth_does_not_lead_its_learners() {
     let mut world = World::founded(1).await;
     world.stop(1).await;
-    (world.autopilot, world.list) = (false, (1..=3).collect());
+    world.autopilot = false;
+    world.list = (1..=3).collect();
     world.start_all().await;
     world.settle(1).await;
     let copies = copy(&mut world, &[1], 1).await;
@@ -305,7 +306,8 @@ async fn a_restart_needs_neither_a_dead_voter_nor_a_learner_nor_a_removed_node()
     world.list.insert(4);
     world.start(4).await;
     world.settle(3).await;
-    let (voter, learner) = (world.id(3), world.id(4));
+    let voter = world.id(3);
+    let learner = world.id(4);
     world.is_calm = false;
     for removed in [None, Some(learner), Some(voter)] {
         if let Some(id) = removed {

@@ -131,7 +131,8 @@ impl World {
     }
 
     pub(super) async fn start(&mut self, place: Place) {
-        let (volume, number) = (self.volume(place), 1000 + self.next_number());
+        let volume = self.volume(place);
+        let number = 1000 + self.next_number();
         let id = crate::stored_id(&volume, self.autopilot).unwrap_or(number);
         let mut settings = Settings::new(id, "test", &volume, number);
         Disk::of(&volume).set_pace(|| Duration::from_millis(3));
@@ -140,19 +141,18 @@ impl World {
             peer: place.to_string(),
             api: format!("api-{place}"),
         };
-        (settings.autopilot, settings.engine) = (self.autopilot, LogEngine::Memory);
+        settings.autopilot = self.autopilot;
+        settings.engine = LogEngine::Memory;
         settings.limits.disk_reserve_bytes = 0;
         (
             settings.limits.snapshot_every_entries,
             settings.limits.entries_kept_after_snapshot,
         ) = (50, 10);
-        let (journal, dialer) = (
-            Arc::new(Journal::default()),
-            Dialer {
-                links: self.links.clone(),
-                from: place,
-            },
-        );
+        let journal = Arc::new(Journal::default());
+        let dialer = Dialer {
+            links: self.links.clone(),
+            from: place,
+        };
         let raft = Raft::start(settings, journal.clone(), Arc::new(dialer))
             .await
             .unwrap();
@@ -194,7 +194,8 @@ impl World {
     pub(super) async fn copy_volume(&mut self, place: Place) -> PathBuf {
         self.stop(place).await;
         let name = format!("copy-{}", self.next_number());
-        let (volume, copy) = (self.volume(place), self.dir.path().join(name));
+        let volume = self.volume(place);
+        let copy = self.dir.path().join(name);
         copy_folder(&volume, &copy);
         Disk::of(&volume).copy_to(&Disk::of(&copy));
         self.start(place).await;
@@ -204,9 +205,12 @@ impl World {
     /// Puts a restored state on a new volume of a stopped machine. A new cluster may then begin.
     pub(super) fn restore(&mut self, place: Place, backup: &dyn FrozenState) {
         self.volumes.remove(&place);
-        let (volume, cluster_id) = (self.volume(place), 1 << 40 | self.next_number());
+        let volume = self.volume(place);
+        let cluster_id = 1 << 40 | self.next_number();
         crate::write_seed(&volume, "test", cluster_id, 1 << 30, backup).unwrap();
-        (self.cluster_id, self.terms, self.voters) = (None, BTreeSet::new(), BTreeSet::new());
+        self.cluster_id = None;
+        self.terms = BTreeSet::new();
+        self.voters = BTreeSet::new();
     }
 
     pub(super) fn backup(&self, place: Place) -> Box<dyn FrozenState> {
@@ -382,7 +386,8 @@ impl World {
     /// Asserts that nobody leads or acknowledges a write for a long time.
     pub(super) async fn stands_still(&mut self) {
         self.pass(Duration::from_secs(1)).await;
-        let (terms, writes) = (self.terms.len(), self.acknowledged.lock().unwrap().len());
+        let terms = self.terms.len();
+        let writes = self.acknowledged.lock().unwrap().len();
         self.pass(Duration::from_secs(15)).await;
         assert_eq!(
             (self.terms.len(), self.acknowledged.lock().unwrap().len()),
@@ -404,7 +409,8 @@ impl World {
 fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let copy = to.join(entry.file_name());
         if path.is_dir() {
             copy_folder(&path, &copy)
         } else {

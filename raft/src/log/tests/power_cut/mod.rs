@@ -62,7 +62,8 @@ impl Subject {
             if sync { "" } else { "-without-sync" }
         );
         let image = Image::new(&name)?;
-        let (held, created) = (LogContents::default(), false);
+        let held = LogContents::default();
+        let created = false;
         Ok(Subject {
             name,
             engine,
@@ -92,7 +93,8 @@ impl Subject {
     fn begin(&mut self, round: u64) -> Writer {
         if !self.long {
             let _ = std::fs::remove_dir_all(self.dir());
-            (self.held, self.created) = (LogContents::default(), false);
+            self.held = LogContents::default();
+            self.created = false;
         }
         self.round = round;
         Writer::start(self, round)
@@ -181,14 +183,20 @@ async fn round(subjects: &mut [Subject], round: u64) -> Vec<(String, Result<(), 
         .collect();
     // Every fourth cut may hit the creation of a log. All others come after at least some flushes.
     if !round.is_multiple_of(4) {
-        writers
-            .iter()
-            .for_each(|writer| writer.has_written(WRITTEN_AT_LEAST));
+        for writer in &writers {
+            writer.has_written(WRITTEN_AT_LEAST);
+        }
     }
     pass(Duration::from_millis(40 + round * 7919 % 900));
-    writers.iter().for_each(Writer::stop);
-    writers.iter().for_each(Writer::stands_still);
-    subjects.iter().for_each(|subject| subject.image.cut());
+    for writer in &writers {
+        writer.stop();
+    }
+    for writer in &writers {
+        writer.stands_still();
+    }
+    for subject in subjects.iter() {
+        subject.image.cut();
+    }
     let told: Vec<WriterReport> = writers.drain(..).map(Writer::end).collect();
     let mut outcomes = Vec::new();
     for (subject, told) in subjects.iter_mut().zip(&told) {

@@ -59,7 +59,11 @@ impl LogContents {
     pub(super) fn take(&mut self, step: &Step) {
         match step {
             Step::Vote(vote) => self.vote = Some(*vote),
-            Step::Append(entries) => entries.iter().cloned().for_each(|entry| self.push(entry)),
+            Step::Append(entries) => {
+                for entry in entries {
+                    self.push(entry.clone());
+                }
+            }
             Step::Commit(upto) => self.committed = Some(*upto),
             Step::TruncateAfter(keep) => {
                 self.last = *keep;
@@ -112,7 +116,8 @@ impl Plan {
             return Step::Vote(vote(self.term() + 1, 1, true));
         }
         let held = &self.held;
-        let (purged, last) = (held.purged, held.last);
+        let purged = held.purged;
+        let last = held.last;
         if held.entries.len() > MOST {
             return Step::Purge(held.entries[held.entries.len() - KEPT].log_id);
         }

@@ -163,7 +163,8 @@ fn victim() {
     // If the test is killed, a stopped process would stay forever.
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).unwrap();
     let said = |name| std::env::var(name).unwrap();
-    let (engine, long) = (said(ENGINE).parse().unwrap(), said(LONG) == "true");
+    let engine = said(ENGINE).parse().unwrap();
+    let long = said(LONG) == "true";
     run(async move {
         let create = said(CREATE) == "true";
         let (mut store, _closer) = opened_with(&dir, engine, create, &limits(long)).unwrap();

@@ -13,6 +13,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::engine::RecoveryError;
+use super::record::u64_at;
 
 const MAGIC: &[u8; 4] = b"SWEM";
 /// Length of a slot: magic, number of writes of the mark, end of the log, checksum.
@@ -22,38 +23,42 @@ const SLOT_BYTES: usize = 24;
 const BLOCK_BYTES: u64 = 4096;
 
 /// The file of the end mark, locked for this process.
-pub(super) struct DurableEnd {
+pub(super) struct EndMark {
     file: File,
-    times: u64,
+    /// Number of writes of the mark so far.
+    writes: u64,
 }
 
 pub(super) fn path_in(dir: &Path) -> PathBuf {
     dir.join("end-mark")
 }
 
-impl DurableEnd {
+impl EndMark {
     /// Creates the file atomically: it is there as a whole, or not at all.
-    pub(super) fn create(dir: &Path, end: u64) -> io::Result<DurableEnd> {
-        let aside = dir.join("end-mark.tmp");
+    pub(super) fn create(dir: &Path, end: u64) -> io::Result<EndMark> {
+        let temporary = dir.join("end-mark.tmp");
         let file = File::options()
             .create(true)
             .truncate(true)
             .read(true)
             .write(true)
-            .open(&aside)?;
+            .open(&temporary)?;
         file.try_lock()?;
         file.set_len(2 * BLOCK_BYTES)?;
-        let mut mark = DurableEnd { file, times: 0 };
+
+        let mut mark = EndMark { file, writes: 0 };
+        // Once for each slot.
         mark.reached(end)?;
         mark.reached(end)?;
         mark.file.sync_all()?;
-        std::fs::rename(&aside, path_in(dir))?;
+
+        std::fs::rename(&temporary, path_in(dir))?;
         File::open(dir)?.sync_all()?;
         Ok(mark)
     }
 
     /// Opens and locks the file. Also returns how far the log was durable.
-    pub(super) fn open(dir: &Path) -> Result<(DurableEnd, u64), RecoveryError> {
+    pub(super) fn open(dir: &Path) -> Result<(EndMark, u64), RecoveryError> {
         let path = &path_in(dir);
         let fail = |source| RecoveryError::Io {
             path: path.clone(),
@@ -64,6 +69,7 @@ impl DurableEnd {
             offset: None,
             what: what.to_owned(),
         };
+
         let file = File::options()
             .read(true)
             .write(true)
@@ -76,46 +82,61 @@ impl DurableEnd {
             TryLockError::WouldBlock => fail(io::ErrorKind::WouldBlock.into()),
             TryLockError::Error(e) => fail(e),
         })?;
+
         let mut newest = None;
         for nth in 0..2 {
             let mut bytes = [0; SLOT_BYTES];
             match file.read_exact_at(&mut bytes, nth * BLOCK_BYTES) {
-                Ok(()) => newest = newest.max(read(&bytes)),
+                Ok(()) => newest = newest.max(Slot::decode(&bytes)),
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => {}
                 Err(e) => return Err(fail(e)),
             }
         }
-        let (times, end) = newest.ok_or_else(|| damaged("neither of its two slots can be read"))?;
-        Ok((DurableEnd { file, times }, end))
+
+        let Slot { writes, end } =
+            newest.ok_or_else(|| damaged("neither of its two slots can be read"))?;
+        Ok((EndMark { file, writes }, end))
     }
 
     /// Records that the log is durable up to `end`.
     pub(super) fn reached(&mut self, end: u64) -> io::Result<()> {
-        self.times += 1;
+        self.writes += 1;
+        let slot = Slot {
+            writes: self.writes,
+            end,
+        };
         self.file
-            .write_all_at(&slot(self.times, end), (self.times % 2) * BLOCK_BYTES)
+            .write_all_at(&slot.encode(), (self.writes % 2) * BLOCK_BYTES)
     }
 }
 
-pub(super) fn slot(times: u64, end: u64) -> [u8; SLOT_BYTES] {
-    let mut bytes = [0; SLOT_BYTES];
-    bytes[..4].copy_from_slice(MAGIC);
-    bytes[4..12].copy_from_slice(&times.to_be_bytes());
-    bytes[12..20].copy_from_slice(&end.to_be_bytes());
-    let sum = crc32fast::hash(&bytes[..20]);
-    bytes[20..].copy_from_slice(&sum.to_be_bytes());
-    bytes
+/// Contents of one slot. The newer slot is the greater one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot {
+    /// Number of writes of the mark, including this one.
+    pub(super) writes: u64,
+    /// End of the log.
+    pub(super) end: u64,
 }
 
-/// Number of writes of the mark, and end of the log; `None` if the slot is not valid.
-pub(super) fn read(bytes: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {
-    let word = |at: usize| {
-        u64::from_be_bytes(
-            bytes[at..at + 8]
-                .try_into()
-                .expect("a slice of eight bytes"),
-        )
-    };
-    let (times, end) = (word(4), word(12));
-    (slot(times, end) == *bytes).then_some((times, end))
+impl Slot {
+    pub(super) fn encode(self) -> [u8; SLOT_BYTES] {
+        let mut bytes = [0; SLOT_BYTES];
+        bytes[..4].copy_from_slice(MAGIC);
+        bytes[4..12].copy_from_slice(&self.writes.to_be_bytes());
+        bytes[12..20].copy_from_slice(&self.end.to_be_bytes());
+
+        let sum = crc32fast::hash(&bytes[..20]);
+        bytes[20..].copy_from_slice(&sum.to_be_bytes());
+        bytes
+    }
+
+    /// Reads a slot; `None` if its magic or its checksum is wrong.
+    pub(super) fn decode(bytes: &[u8; SLOT_BYTES]) -> Option<Slot> {
+        let slot = Slot {
+            writes: u64_at(bytes, 4),
+            end: u64_at(bytes, 12),
+        };
+        (slot.encode() == *bytes).then_some(slot)
+    }
 }

@@ -8,31 +8,33 @@ use std::io::{self, Write};
 const STEP_BYTES: usize = 4 << 20;
 
 /// File that is synced while it is written.
-pub(super) struct SteadyFile {
+pub(super) struct SyncingFile {
     file: File,
     unsynced: usize,
 }
 
-impl SteadyFile {
+impl SyncingFile {
     pub(super) fn new(file: File) -> Self {
         Self { file, unsynced: 0 }
     }
 
     /// Syncs the rest. Blocks.
     pub(super) fn finish(self) -> io::Result<File> {
-        self.file.sync_all().map(|()| self.file)
+        self.file.sync_all()?;
+        Ok(self.file)
     }
 }
 
-impl Write for SteadyFile {
+impl Write for SyncingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced >= STEP_BYTES {
             self.file.sync_data()?;
             self.unsynced = 0;
         }
-        self.file
-            .write(bytes)
-            .inspect(|written| self.unsynced += written)
+
+        let written = self.file.write(bytes)?;
+        self.unsynced += written;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
