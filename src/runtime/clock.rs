@@ -14,6 +14,7 @@ pub fn boottime() -> Duration {
     if let Some(world) = crate::simulation::world() {
         return world.boottime();
     }
+
     let now = clock_gettime(ClockId::Boottime);
     Duration::new(
         now.tv_sec.unsigned_abs(),
@@ -38,23 +39,15 @@ pub fn wall_ms() -> u64 {
     if let Some(world) = crate::simulation::world() {
         return world.wall_ms();
     }
-    millis(
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default(),
-    )
+
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
+    millis(since_1970.unwrap_or_default())
 }
 
 /// Creation time of a file in ns since 1970, if its file system records one.
 pub fn created_ns(file: &std::fs::Metadata) -> Option<u64> {
-    u64::try_from(
-        file.created()
-            .ok()?
-            .duration_since(UNIX_EPOCH)
-            .ok()?
-            .as_nanos(),
-    )
-    .ok()
+    let since_1970 = file.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    u64::try_from(since_1970.as_nanos()).ok()
 }
 
 /// Whole milliseconds of a duration.
@@ -65,10 +58,10 @@ pub fn millis(duration: Duration) -> u64 {
 /// RFC 3339 text of a wall clock reading, in UTC with milliseconds.
 pub fn rfc3339(wall_ms: u64) -> String {
     let ms = i64::try_from(wall_ms).unwrap_or(i64::MAX);
-    Timestamp::from_millisecond(ms).map_or_else(
-        |_| String::from("9999-12-31T23:59:59.999Z"),
-        |t| format!("{t:.3}"),
-    )
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) => format!("{time:.3}"),
+        Err(_) => String::from("9999-12-31T23:59:59.999Z"),
+    }
 }
 
 /// Parses a time into a wall clock reading, rounded up to milliseconds; `None` if the text is no
@@ -83,17 +76,15 @@ pub fn wall_ms_of(text: &str) -> Option<u64> {
         .replace(" +", "+")
         .replace(" -", "-")
         .replace(" Z", "Z");
-    let in_utc = || {
-        compact
-            .parse::<DateTime>()
-            .ok()?
-            .to_zoned(TimeZone::UTC)
-            .ok()
+
+    let time = match compact.parse::<Timestamp>() {
+        Ok(time) => time,
+        Err(_) => {
+            let without_offset = compact.parse::<DateTime>().ok()?;
+            without_offset.to_zoned(TimeZone::UTC).ok()?.timestamp()
+        }
     };
-    let time = compact
-        .parse::<Timestamp>()
-        .ok()
-        .or_else(|| Some(in_utc()?.timestamp()))?;
+
     let nanos = u128::try_from(time.as_nanosecond()).ok()?;
     u64::try_from(nanos.div_ceil(1_000_000)).ok()
 }

@@ -96,6 +96,7 @@ impl<K: Clone + Eq + Hash, V, T: Copy + Ord> ExpiringMap<K, V, T> {
                     .expect("an insertion that is not obsolete has a value");
                 return Some((key, value));
             };
+
             *obsolete -= 1;
             if *obsolete == 0 {
                 self.obsolete.remove(&key);

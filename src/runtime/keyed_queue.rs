@@ -116,7 +116,9 @@ mod tests {
 
     fn queue(items: &[(char, u32)]) -> KeyedQueue<char, u32> {
         let mut queue = KeyedQueue::default();
-        items.iter().for_each(|(key, item)| queue.push(*key, *item));
+        for (key, item) in items {
+            queue.push(*key, *item);
+        }
         queue
     }
 

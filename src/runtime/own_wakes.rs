@@ -37,7 +37,8 @@ impl Wake for Gate {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING == 0 {
+        let is_polling = self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING != 0;
+        if !is_polling {
             self.task.wake();
         }
     }
@@ -47,19 +48,23 @@ impl Wake for Gate {
 pub async fn absorbing<F: Future>(mut future: Pin<&mut F>) -> F::Output {
     let gate = Arc::new(Gate::default());
     let waker = Waker::from(Arc::clone(&gate));
+
     poll_fn(|context| {
         gate.task.register(context.waker());
         MUST_YIELD.set(false);
+
         for _ in 0..POLLS_MAX {
             gate.state.swap(POLLING, Ordering::AcqRel);
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
-            if gate.state.swap(0, Ordering::AcqRel) & WOKEN == 0 || polled.is_ready() {
+            let was_woken = gate.state.swap(0, Ordering::AcqRel) & WOKEN != 0;
+            if !was_woken || polled.is_ready() {
                 return polled;
             }
             if MUST_YIELD.get() {
                 break;
             }
         }
+
         context.waker().wake_by_ref();
         Poll::Pending
     })
@@ -89,7 +94,9 @@ mod tests {
     /// Polls a future that wakes itself so often, and then waits. Returns its polls, and the wakes
     /// of the task before and after one from outside.
     fn polls_and_wakes(own_wakes: usize, before_each: fn()) -> (usize, [u8; 2]) {
-        let (polls, kept, task) = (Cell::new(0), Cell::new(None), Arc::new(Count::default()));
+        let polls = Cell::new(0);
+        let kept = Cell::new(None);
+        let task = Arc::new(Count::default());
         let future = pin!(poll_fn(|context| {
             kept.set(Some(context.waker().clone()));
             if polls.replace(polls.get() + 1) < own_wakes {
@@ -119,10 +126,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_wake_of_another_thread_is_lost() {
-        let ((there, mut asked), (back, answers)) = (
-            tokio::sync::mpsc::unbounded_channel(),
-            std::sync::mpsc::channel(),
-        );
+        let (there, mut asked) = tokio::sync::mpsc::unbounded_channel();
+        let (back, answers) = std::sync::mpsc::channel();
         let asker = std::thread::spawn(move || {
             for n in 0..20_000 {
                 there.send(n).unwrap();

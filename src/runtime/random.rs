@@ -38,9 +38,11 @@ pub fn nonce() -> String {
 pub fn nonce_after<T: for<'a> From<&'a str>>(prefix: &str) -> T {
     const LENGTH: usize = 16;
     const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
     let mut buffer = [0; 2 * LENGTH];
     let text = &mut buffer[..prefix.len() + LENGTH];
     text[..prefix.len()].copy_from_slice(prefix.as_bytes());
+
     for half in text[prefix.len()..].chunks_exact_mut(LENGTH / 2) {
         // The digits of a random fraction, of whose 64 bits they take 48.
         let mut fraction = number();
@@ -50,6 +52,7 @@ pub fn nonce_after<T: for<'a> From<&'a str>>(prefix: &str) -> T {
             DIGITS[(shifted >> 64) as usize]
         });
     }
+
     str::from_utf8(text)
         .expect("letters and digits follow a text")
         .into()

@@ -25,11 +25,11 @@ pub fn is_filler(line: &str) -> bool {
     let line = line.trim();
     let is_prose = line.contains(char::is_whitespace) || !line.contains(char::is_alphanumeric);
     let is_comment = ["#", ";", "//"].iter().any(|start| line.starts_with(start)) && is_prose;
-    let is_between = |(start, end): &(&str, &str)| line.starts_with(start) && line.ends_with(end);
-    is_comment
-        || [("{{", "}}"), ("${", "}"), ("<%", "%>")]
-            .iter()
-            .any(is_between)
+
+    let is_placeholder = [("{{", "}}"), ("${", "}"), ("<%", "%>")]
+        .iter()
+        .any(|(start, end)| line.starts_with(start) && line.ends_with(end));
+    is_comment || is_placeholder
 }
 
 /// Text without its filler lines and the white space around them; `None` if nothing else is left. A
@@ -38,6 +38,7 @@ pub fn without_filler(text: &str) -> Option<String> {
     if !text.lines().any(is_filler) {
         return Some(text.to_owned());
     }
+
     let rest: Vec<&str> = text.lines().filter(|line| !is_filler(line)).collect();
     Some(rest.join("\n").trim().to_owned()).filter(|rest| !rest.is_empty())
 }

@@ -178,6 +178,7 @@ impl ClusterSecrets {
         let nonce: [u8; aead::NONCE_LEN] = *random::secret()
             .first_chunk()
             .expect("a nonce is shorter than a secret");
+
         let mut sealed = text.as_bytes().to_vec();
         cipher(&key)
             .seal_in_place_append_tag(
@@ -186,6 +187,7 @@ impl ClusterSecrets {
                 &mut sealed,
             )
             .expect("a text of ours is far below the limit of the cipher");
+
         sealed.splice(0..0, nonce);
         format!("{SEALED_PREFIX}{}", STANDARD_NO_PAD.encode(sealed))
     }
@@ -197,23 +199,20 @@ impl ClusterSecrets {
             .decode(sealed.strip_prefix(SEALED_PREFIX)?)
             .ok()?;
         let (nonce, encrypted) = bytes.split_first_chunk::<{ aead::NONCE_LEN }>()?;
+
         let lines = self.lines();
-        lines
-            .secrets
-            .iter()
-            .chain(&lines.comments)
-            .enumerate()
-            .find_map(|(position, secret)| {
-                let mut text = encrypted.to_vec();
-                let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-                let opened = cipher(&derive(secret, purpose))
-                    .open_in_place(nonce, aead::Aad::empty(), &mut text)
-                    .ok()?;
-                Some(Plaintext {
-                    text: String::from_utf8(opened.to_vec()).ok()?,
-                    is_current: position == 0,
-                })
+        let secrets = lines.secrets.iter().chain(&lines.comments);
+        secrets.enumerate().find_map(|(position, secret)| {
+            let mut text = encrypted.to_vec();
+            let nonce = aead::Nonce::assume_unique_for_key(*nonce);
+            let opened = cipher(&derive(secret, purpose))
+                .open_in_place(nonce, aead::Aad::empty(), &mut text)
+                .ok()?;
+            Some(Plaintext {
+                text: String::from_utf8(opened.to_vec()).ok()?,
+                is_current: position == 0,
             })
+        })
     }
 }
 
@@ -268,7 +267,9 @@ fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
         for (index, line) in read_text(path)?.lines().map(str::trim).enumerate() {
             if line.starts_with("-----BEGIN ") {
                 return Err(SecretsError::Pem { path: path.clone() });
-            } else if !line.is_empty() && !is_filler(line) {
+            }
+
+            if !line.is_empty() && !is_filler(line) {
                 lines.secrets.push(checked(path, index + 1, line)?);
             } else if line.chars().count() >= SECRET_CHARS_MIN && lines.comments.len() < SECRETS_MAX
             {
@@ -277,6 +278,7 @@ fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
             }
         }
     }
+
     match lines.secrets.len() {
         0 => Err(SecretsError::Empty {
             path: files.first().cloned().unwrap_or_default(),
@@ -287,14 +289,15 @@ fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
 }
 
 fn checked(path: &Path, line: usize, secret: &str) -> Result<String, SecretsError> {
-    match secret.chars().count() {
-        chars if chars < SECRET_CHARS_MIN => Err(SecretsError::Short {
+    let chars = secret.chars().count();
+    if chars < SECRET_CHARS_MIN {
+        return Err(SecretsError::Short {
             path: path.to_owned(),
             line,
             chars,
-        }),
-        _ => Ok(secret.into()),
+        });
     }
+    Ok(secret.into())
 }
 
 fn derive(secret: &str, purpose: &str) -> DerivedKey {

@@ -74,6 +74,7 @@ impl SigningKeys {
                 decoded: None,
             });
         }
+
         // Libraries skip characters outside the alphabet, or refuse the secret.
         let digits: Vec<u8> = secret
             .bytes()
@@ -83,6 +84,7 @@ impl SigningKeys {
             .decode(digits)
             .ok()
             .filter(|bytes| !bytes.is_empty());
+
         Ok(Self {
             key: shortened(secret.as_bytes().to_vec()),
             decoded: decoded.map(shortened),
@@ -103,13 +105,10 @@ impl SigningKeys {
     /// Reads a text of [`Self::to_text`]; `None` if it is another one.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        let (key, decoded) = text
-            .split_once(SEPARATOR)
-            .map_or((text, None), |(key, decoded)| (key, Some(decoded)));
-        let decoded = decoded
-            .map(|decoded| STANDARD_NO_PAD.decode(decoded))
-            .transpose()
-            .ok()?;
+        let (key, decoded) = match text.split_once(SEPARATOR) {
+            Some((key, decoded)) => (key, Some(STANDARD_NO_PAD.decode(decoded).ok()?)),
+            None => (text, None),
+        };
         Some(Self {
             key: STANDARD_NO_PAD.decode(key).ok()?,
             decoded,
@@ -175,11 +174,8 @@ impl Signer {
     /// only one reading.
     fn sign_for_libraries(&self, id: &str, now_s: u64, body: &[u8]) -> Option<HeaderMap> {
         let decoded = signature(self.decoded.as_ref()?, id, now_s, body);
-        Some(headers(
-            id,
-            now_s,
-            format!("{} {decoded}", signature(&self.key, id, now_s, body)),
-        ))
+        let literal = signature(&self.key, id, now_s, body);
+        Some(headers(id, now_s, format!("{literal} {decoded}")))
     }
 }
 
@@ -189,13 +185,8 @@ fn key(bytes: &[u8]) -> Key {
 
 fn signature(key: &Key, id: &str, now_s: u64, body: &[u8]) -> String {
     let mut mac = key.clone();
-    for part in [
-        id.as_bytes(),
-        b".",
-        now_s.to_string().as_bytes(),
-        b".",
-        body,
-    ] {
+    let time = now_s.to_string();
+    for part in [id.as_bytes(), b".", time.as_bytes(), b".", body] {
         mac.update(part);
     }
     format!("v1,{}", STANDARD.encode(mac.finalize().into_bytes()))
@@ -254,11 +245,12 @@ impl SignedPosts {
         {
             return send(headers, within).await;
         }
+
         let answer = send(self.signer.sign(id, now_s, body), within).await?;
         if status(&answer).is_success() {
             self.wants_both.get_or_init(|| false);
         } else if self.wants_both.get().is_none()
-            && is_of_signature(status(&answer))
+            && may_mean_bad_signature(status(&answer))
             && let Some(headers) = both()
             && let Ok(taken) = send(headers, deadline.left()).await
             && status(&taken).is_success()
@@ -271,7 +263,7 @@ impl SignedPosts {
 }
 
 /// Whether a wrong signature may be the reason for this status.
-fn is_of_signature(status: StatusCode) -> bool {
+fn may_mean_bad_signature(status: StatusCode) -> bool {
     matches!(
         status,
         StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
@@ -325,17 +317,16 @@ mod tests {
 
     #[test]
     fn a_secret_is_any_text_and_never_shown() {
-        let (one, other) = (Signer::new("one").unwrap(), Signer::new("other").unwrap());
+        let one = Signer::new("one").unwrap();
+        let other = Signer::new("other").unwrap();
         assert_ne!(
             one.sign("a", 1, b"x")[SIGNATURE],
             other.sign("a", 1, b"x")[SIGNATURE]
         );
         assert_eq!(format!("{one:?}"), "Signer");
         assert_eq!(Signer::new("whsec_%").unwrap_err(), BadSecret);
-        let (padded, bare) = (
-            Signer::new("whsec_YQ==").unwrap(),
-            Signer::new("whsec_YQ").unwrap(),
-        );
+        let padded = Signer::new("whsec_YQ==").unwrap();
+        let bare = Signer::new("whsec_YQ").unwrap();
         assert_eq!(padded.sign("a", 1, b"x"), bare.sign("a", 1, b"x"));
     }
 
@@ -355,10 +346,8 @@ mod tests {
         for secret in plain.into_iter().chain([24, 64, 65, 186].map(encoded)) {
             let text = SigningKeys::of(&secret).unwrap().to_text();
             assert!(text.len() <= 151, "{secret}: {text}");
-            let (signer, stored) = (
-                Signer::new(&secret).unwrap(),
-                Signer::with(&SigningKeys::from_text(&text).unwrap()),
-            );
+            let signer = Signer::new(&secret).unwrap();
+            let stored = Signer::with(&SigningKeys::from_text(&text).unwrap());
             assert_eq!(
                 signer.sign(SENT.0, SENT.1, SENT.2),
                 stored.sign(SENT.0, SENT.1, SENT.2),
@@ -395,7 +384,8 @@ mod tests {
         requests: usize,
         takes: impl Fn(&str) -> u16,
     ) -> (Vec<usize>, u16) {
-        let (seen, mut last) = (Mutex::new(Vec::new()), 0);
+        let seen = Mutex::new(Vec::new());
+        let mut last = 0;
         for _ in 0..requests {
             let send = |headers: HeaderMap, _| {
                 let signatures = headers[SIGNATURE].to_str().unwrap();

@@ -102,10 +102,10 @@ pub(crate) fn shrunken(name: &str) -> Option<usize> {
 
 fn read_limits(limits: &str) -> BTreeMap<String, usize> {
     let read = |limit: &str| {
-        limit
-            .split_once('=')
-            .and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)))
+        let (name, value) = limit.split_once('=')?;
+        Some((name.to_owned(), value.parse().ok()?))
     };
+
     let limits = limits.split(',').filter(|limit| !limit.is_empty());
     limits
         .map(|limit| read(limit).expect("a test writes a limit as name=value"))

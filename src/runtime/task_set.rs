@@ -33,6 +33,7 @@ impl TaskSet {
                 tracing::error!(%error, tasks = self.name, "a task panicked");
             }
         }
+
         tasks.spawn(task);
     }
 

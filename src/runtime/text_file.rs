@@ -52,7 +52,7 @@ pub fn read_text(path: &Path) -> Result<String, TextFileError> {
 /// Those of [`read_text`].
 pub async fn load_text(path: &Path) -> Result<String, TextFileError> {
     let own = path.to_owned();
-    let read = threads::apart(move || read_text(&own)).await;
+    let read = threads::run_blocking(move || read_text(&own)).await;
     read.unwrap_or_else(|error| {
         Err(TextFileError::Read {
             path: path.to_owned(),
@@ -69,6 +69,7 @@ pub fn read_bytes(path: &Path) -> Result<Vec<u8>, TextFileError> {
     let mut bytes = Vec::new();
     let read =
         std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
+
     match read {
         Ok(read) if read as u64 > BYTES_MAX => Err(TextFileError::TooLarge {
             path: path.to_owned(),
@@ -86,6 +87,7 @@ pub fn decode_text(bytes: &[u8]) -> Option<String> {
     if let Some(text) = decode_marked(bytes) {
         return Some(text);
     }
+
     match bytes {
         // Text contains no zero characters, and the files read here begin with ASCII.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
@@ -108,7 +110,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     let (units, []) = bytes.as_chunks::<2>() else {
         return None;
     };
-    String::from_utf16(&units.iter().map(|bytes| unit(*bytes)).collect::<Vec<_>>()).ok()
+    let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
+    String::from_utf16(&units).ok()
 }
 
 #[cfg(test)]
@@ -120,7 +123,8 @@ mod tests {
         let text = "id = \"gw-é\"\r\n";
         let units =
             |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        let (little, big) = (units(u16::to_le_bytes), units(u16::to_be_bytes));
+        let little = units(u16::to_le_bytes);
+        let big = units(u16::to_be_bytes);
         for bytes in [
             text.as_bytes().to_vec(),
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),

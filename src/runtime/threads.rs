@@ -44,11 +44,11 @@ pub fn runtime() -> Builder {
     thread_local! {
         static TIDIED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     }
+
     let mut builder = Builder::new_multi_thread();
     builder.enable_all().on_thread_park(|| {
-        if let Some(tidy) = TIDY
-            .get()
-            .filter(|_| boottime() >= TIDIED.get() + TIDY_EVERY)
+        if let Some(tidy) = TIDY.get()
+            && boottime() >= TIDIED.get() + TIDY_EVERY
         {
             tidy();
             TIDIED.set(boottime());
@@ -63,6 +63,7 @@ pub fn alive_tasks() -> usize {
     let current = Handle::try_current()
         .ok()
         .filter(|current| runtimes.iter().all(|known| known.id() != current.id()));
+
     runtimes
         .iter()
         .chain(&current)
@@ -75,7 +76,7 @@ pub fn alive_tasks() -> usize {
 ///
 /// # Errors
 /// When the work panicked, or the process is ending.
-pub async fn apart<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     #[cfg(feature = "simulation")]
@@ -106,6 +107,7 @@ impl Threads {
         if crate::simulation::world().is_some() {
             return Ok(Self(None));
         }
+
         let runtime = runtime().worker_threads(count).thread_name(name).build()?;
         runtimes().push(runtime.handle().clone());
         Ok(Self(Some(runtime)))
@@ -138,7 +140,9 @@ mod tests {
         const MANY: usize = 1000;
         let threads = Threads::start(1, "counted").unwrap();
         for runtime in [threads.handle(), Handle::current()] {
-            (0..MANY).for_each(|_| drop(runtime.spawn(std::future::pending::<()>())));
+            for _ in 0..MANY {
+                drop(runtime.spawn(std::future::pending::<()>()));
+            }
         }
         assert_eq!(alive_tasks() / MANY, 2);
         drop(threads);

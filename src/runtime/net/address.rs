@@ -21,23 +21,40 @@ pub fn split_address(address: &str) -> Result<(&str, u16), String> {
     if address.contains('/') {
         return Err(String::from("an address is HOST:PORT without a path"));
     }
+
     let split = address
         .rsplit_once(':')
         .filter(|(host, _)| !host.contains(':') || is_ipv6(host));
-    match split {
-        Some(("", port)) => {
-            Err(format!("the host is missing; give 127.0.0.1:{port}, or another address of this machine"))
-        }
-        Some((host, port)) if is_host(host) => port.parse().map(|port| (host, port)).map_err(|_| {
-            format!("{port:?} is no port; an address is HOST:PORT, with a port of 0 to 65535, such as {host}:7200")
-        }),
-        Some((host, _)) => Err(format!("{host:?} is no host name and no IP address")),
-        None if is_ipv6(address) => {
-            let bare = address.trim_matches(['[', ']']);
-            Err(format!("the port is missing; give HOST:PORT, with an IPv6 address in brackets: [{bare}]:PORT"))
-        }
-        None if address.contains(':') => Err(String::from("an address is HOST:PORT, with a port of 0 to 65535")),
-        None => Err(format!("the port is missing; give {address}:PORT")),
+    let Some((host, port)) = split else {
+        return Err(explain_missing_port(address));
+    };
+    if host.is_empty() {
+        return Err(format!(
+            "the host is missing; give 127.0.0.1:{port}, or another address of this machine"
+        ));
+    }
+    if !is_host(host) {
+        return Err(format!("{host:?} is no host name and no IP address"));
+    }
+
+    match port.parse() {
+        Ok(port) => Ok((host, port)),
+        Err(_) => Err(format!(
+            "{port:?} is no port; an address is HOST:PORT, with a port of 0 to 65535, such as {host}:7200"
+        )),
+    }
+}
+
+fn explain_missing_port(address: &str) -> String {
+    if is_ipv6(address) {
+        let bare = address.trim_matches(['[', ']']);
+        format!(
+            "the port is missing; give HOST:PORT, with an IPv6 address in brackets: [{bare}]:PORT"
+        )
+    } else if address.contains(':') {
+        String::from("an address is HOST:PORT, with a port of 0 to 65535")
+    } else {
+        format!("the port is missing; give {address}:PORT")
     }
 }
 
@@ -55,16 +72,17 @@ pub fn check_reachable(address: &str) -> Result<(), String> {
     let (host, port) = split_address(address)?;
     let bare = host.trim_matches(['[', ']']);
     let ip = bare.parse::<IpAddr>().ok();
+
     // The system reads `0` and `0.0` as 0.0.0.0, and converts other numbers to unexpected
     // addresses.
-    let has_only = |is: fn(u8) -> bool| bare.bytes().all(|byte| byte == b'.' || is(byte));
-    if ip.is_none() && has_only(|byte| byte.is_ascii_digit()) && !has_only(|byte| byte == b'0') {
+    let is_numeric = bare.bytes().all(|byte| matches!(byte, b'.' | b'0'..=b'9'));
+    let is_zero = bare.bytes().all(|byte| matches!(byte, b'.' | b'0'));
+    if ip.is_none() && is_numeric && !is_zero {
         return Err(format!("{host:?} is no host name and no IP address"));
     }
-    if ip.map_or_else(
-        || has_only(|byte| byte == b'0'),
-        |ip| ip.to_canonical().is_unspecified(),
-    ) {
+
+    let is_unspecified = ip.map_or(is_zero, |ip| ip.to_canonical().is_unspecified());
+    if is_unspecified {
         return Err(format!(
             "{host} is no address of one machine, so nobody can connect to it; give the one that reaches it, such as \
              10.0.0.1:{port}"
@@ -93,6 +111,7 @@ pub fn check_reachable_url(url: &str) -> Result<(), String> {
             "there is white space in it; give one URL, such as wss://gw-1.example.com/ws",
         ));
     }
+
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let is_encrypted = ["wss", "https"]
         .iter()
@@ -115,7 +134,8 @@ pub fn with_port(authority: &str, port: u16) -> String {
 
 /// Whether `name` is this address, its host, or the first labels of its host name.
 pub fn is_name_of(name: &str, address: &str) -> bool {
-    let (name, address) = (name.to_ascii_lowercase(), address.to_ascii_lowercase());
+    let name = name.to_ascii_lowercase();
+    let address = address.to_ascii_lowercase();
     let host = split_address(&address).map_or("", |(host, _)| host.trim_matches(['[', ']']));
     let is_short_form = host.parse::<IpAddr>().is_err() && host.starts_with(&format!("{name}."));
     name == address || name == host || is_short_form

@@ -31,7 +31,10 @@ impl AddressLimit {
 
     /// Takes a permit, unless the address has reached its limit.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<AddressPermit> {
-        self.add(address).then(|| AddressPermit {
+        if !self.add(address) {
+            return None;
+        }
+        Some(AddressPermit {
             limit: Arc::clone(self),
             address,
         })
@@ -42,10 +45,11 @@ impl AddressLimit {
     pub fn add(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let mut taken = self.taken.lock();
-        let of_address = taken.get(&address).copied().unwrap_or_default();
-        let has_room = of_address < self.per_address_max;
+        let count = taken.get(&address).copied().unwrap_or_default();
+
+        let has_room = count < self.per_address_max;
         if has_room {
-            taken.insert(address, of_address + 1);
+            taken.insert(address, count + 1);
         }
         has_room
     }
@@ -54,9 +58,9 @@ impl AddressLimit {
     pub fn remove(&self, address: IpAddr) {
         let address = address.to_canonical();
         let mut taken = self.taken.lock();
-        if let Some(of_address) = taken.get_mut(&address) {
-            *of_address -= 1;
-            if *of_address == 0 {
+        if let Some(count) = taken.get_mut(&address) {
+            *count -= 1;
+            if *count == 0 {
                 taken.remove(&address);
             }
         }

@@ -115,7 +115,12 @@ pub struct AttemptLimit<E> {
 struct FailingPeer<E> {
     pace: AttemptPace,
     /// Failure of the attempt that began last. Dropping the sender lets all waiting callers go on.
-    latest: watch::Sender<Option<(Instant, HeldBack<E>)>>,
+    latest: watch::Sender<Option<FailedAttempt<E>>>,
+}
+
+struct FailedAttempt<E> {
+    began: Instant,
+    failure: HeldBack<E>,
 }
 
 /// Failure of another caller's attempt, with its reason. An attempt that was given up has none.
@@ -162,7 +167,8 @@ impl<E> AttemptLimit<E> {
     }
 
     fn fail(&self, peer: &str, began: Instant, failure: HeldBack<E>) {
-        let (mut failing, now) = (self.failing.lock(), Instant::now());
+        let mut failing = self.failing.lock();
+        let now = Instant::now();
         if !failing.contains_key(peer) {
             failing.retain(|_, peer| peer.pace.current(now).is_some());
             if failing.len() < PEERS_MAX {
@@ -170,41 +176,40 @@ impl<E> AttemptLimit<E> {
                     grace: self.grace,
                     streak: None,
                 };
-                failing.insert(
-                    peer.into(),
-                    FailingPeer {
-                        pace,
-                        latest: watch::Sender::new(None),
-                    },
-                );
+                let latest = watch::Sender::new(None);
+                failing.insert(peer.into(), FailingPeer { pace, latest });
             }
         }
+
         let Some(FailingPeer { pace, latest }) = failing.get_mut(peer) else {
             return;
         };
         pace.fail(now);
-        if latest
+
+        let began_last = latest
             .borrow()
             .as_ref()
-            .is_none_or(|(other, _)| *other <= began)
-        {
-            latest.send_replace(Some((began, failure)));
+            .is_none_or(|other| other.began <= began);
+        if began_last {
+            latest.send_replace(Some(FailedAttempt { began, failure }));
         }
     }
 
     /// Begins an attempt now, or returns the peer's next turn and a receiver of its failures.
     fn try_begin(&self, peer: &str) -> Option<(Instant, FailureReceiver<E>)> {
         let mut failing = self.failing.lock();
-        let (FailingPeer { pace, latest }, now) = (failing.get_mut(peer)?, Instant::now());
-        let turn = pace.held_until(now);
-        if turn.is_none() {
+        let FailingPeer { pace, latest } = failing.get_mut(peer)?;
+        let now = Instant::now();
+
+        let Some(turn) = pace.held_until(now) else {
             pace.begin(now);
-        }
-        Some((turn?, latest.subscribe()))
+            return None;
+        };
+        Some((turn, latest.subscribe()))
     }
 }
 
-type FailureReceiver<E> = watch::Receiver<Option<(Instant, HeldBack<E>)>>;
+type FailureReceiver<E> = watch::Receiver<Option<FailedAttempt<E>>>;
 
 impl<E: Clone> AttemptLimit<E> {
     /// Waits for the permission to make an attempt. Returns at once unless the peer keeps failing;
@@ -217,6 +222,7 @@ impl<E: Clone> AttemptLimit<E> {
             // Boxed, so that the callers of working peers have small futures.
             Box::pin(self.wait(peer, turn, failures)).await?;
         }
+
         Ok(Attempt {
             limit: self,
             peer,
@@ -239,11 +245,17 @@ impl<E: Clone> AttemptLimit<E> {
                 std::future::pending::<()>().await;
             }
         };
+
+        let is_of_this_turn = |latest: &Option<FailedAttempt<E>>| {
+            latest.as_ref().is_some_and(|attempt| attempt.began >= turn)
+        };
         tokio::select! {
             biased;
-            failed = failures.wait_for(|latest| latest.as_ref().is_some_and(|(began, _)| *began >= turn)) => {
-                failed.ok().and_then(|latest| latest.clone()).map_or(Ok(()), |(_, failure)| Err(failure))
-            }
+            latest = failures.wait_for(is_of_this_turn) => match latest.as_deref() {
+                Ok(Some(attempt)) => Err(attempt.failure.clone()),
+                // The limit has ended.
+                _ => Ok(()),
+            },
             () = own_turn => Ok(()),
         }
     }
@@ -252,14 +264,19 @@ impl<E: Clone> AttemptLimit<E> {
 impl<E> Attempt<'_, E> {
     /// Ends the attempt with the reason for its failure, or with `None` if the peer works.
     pub fn end(mut self, failure: Option<E>) {
-        self.outcome = failure.map_or(Ok(()), |reason| Err(HeldBack(Some(reason))));
+        self.outcome = match failure {
+            Some(reason) => Err(HeldBack(Some(reason))),
+            None => Ok(()),
+        };
     }
 }
 
 impl<E> Drop for Attempt<'_, E> {
     fn drop(&mut self) {
         match std::mem::replace(&mut self.outcome, Ok(())) {
-            Ok(()) => drop(self.limit.failing.lock().remove(self.peer)),
+            Ok(()) => {
+                self.limit.failing.lock().remove(self.peer);
+            }
             Err(failure) => self.limit.fail(self.peer, self.began, failure),
         }
     }
@@ -305,7 +322,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_dead_peer_gets_eight_attempts_a_second_and_no_caller_fails_after_its_return() {
-        let (back, failures) = (Instant::now() + 3 * SECOND, Cell::new(0));
+        let back = Instant::now() + 3 * SECOND;
+        let failures = Cell::new(0);
         let callers = crowd(async || {
             let is_dead = Instant::now() < back;
             failures.set(failures.get() + u32::from(is_dead));
@@ -322,7 +340,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_frozen_peer_is_tried_by_callers_that_have_time_left() {
-        let (began, late_attempts) = (Instant::now(), Cell::new(0));
+        let began = Instant::now();
+        let late_attempts = Cell::new(0);
         let callers = crowd(async || {
             let is_frozen = began.elapsed() < 3 * SECOND;
             late_attempts
@@ -343,7 +362,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_that_wait_get_the_reason_and_other_peers_are_not_limited() {
-        let (limit, began) = (AttemptLimit::default(), Instant::now());
+        let limit = AttemptLimit::default();
+        let began = Instant::now();
         fail(&limit, "a", FREE_FAILURES).await;
         fail(&limit, "b", FREE_FAILURES).await;
         assert_eq!(began.elapsed(), Duration::ZERO);

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-pub use frame::{Encoded, Frame, decode, encode};
+pub use frame::{DecodeError, Encoded, Frame, decode, encode};
 use frame::{HEARTBEAT, undecodable};
 
 /// Maximum bytes gathered into one write.
@@ -48,7 +48,7 @@ pub struct FrameReader<R> {
     buffer: BytesMut,
     frame_bytes_max: usize,
     /// Time of the last received bytes.
-    heard: Instant,
+    last_received: Instant,
     silence_max: Duration,
     /// Whether a frame has arrived. Until then the other side may speak another protocol.
     has_begun: bool,
@@ -57,12 +57,11 @@ pub struct FrameReader<R> {
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that refuses frames longer than `frame_bytes_max`.
     pub fn new(from: R, frame_bytes_max: usize) -> Self {
-        let (buffer, heard) = (BytesMut::new(), Instant::now());
         Self {
             from,
-            buffer,
+            buffer: BytesMut::new(),
             frame_bytes_max,
-            heard,
+            last_received: Instant::now(),
             silence_max: SILENCE_MAX,
             has_begun: false,
         }
@@ -80,7 +79,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             from,
             buffer,
             frame_bytes_max,
-            heard,
+            last_received,
             silence_max,
             has_begun,
         } = self;
@@ -88,7 +87,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             from: replace(from)?,
             buffer,
             frame_bytes_max,
-            heard,
+            last_received,
             silence_max,
             has_begun,
         })
@@ -117,17 +116,19 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(frame) = self.buffered()? {
                 return Ok(Some(frame));
             }
+
             self.buffer.reserve(READ_BYTES);
             // A read returns bytes that have arrived, even after the deadline.
-            let silence = Deadline::since(self.heard, self.silence_max);
+            let silence = Deadline::since(self.last_received, self.silence_max);
             let Ok(read) = silence.limit(self.from.read_buf(&mut self.buffer)).await else {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
                     "the other side is silent",
                 ));
             };
+
             let read = read?;
-            self.heard = Instant::now();
+            self.last_received = Instant::now();
             if read == 0 {
                 return if self.buffer.is_empty() {
                     Ok(None)
@@ -148,6 +149,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         while self.buffer.starts_with(&HEARTBEAT) {
             self.buffer.advance(HEARTBEAT.len());
         }
+
         let Some(prefix) = self.buffer.first_chunk::<4>() else {
             return Ok(None);
         };
@@ -157,14 +159,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 "a frame of {length} bytes; the limit is {}",
                 self.frame_bytes_max
             );
-            return Err(match self.has_begun {
-                true => undecodable(T::STREAM, why),
-                false => io::Error::new(io::ErrorKind::InvalidData, why),
-            });
+            if self.has_begun {
+                return Err(undecodable(T::STREAM, why));
+            }
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         if self.buffer.len() < 4 + length {
             return Ok(None);
         }
+
         self.buffer.advance(4);
         self.has_begun = true;
         let frame = decode(&self.buffer[..length]);
@@ -172,6 +175,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if length > RETAINED_BYTES_MAX {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
+
         frame.map(Some).map_err(|why| undecodable(T::STREAM, why))
     }
 }
@@ -214,6 +218,7 @@ pub async fn write_all<T>(
             let Ok(more) = queue.try_recv() else { break };
             gathered.put(&*more);
         }
+
         for piece in gathered.chunks(WRITE_BYTES_MAX) {
             let written = Deadline::after(stall)
                 .limit(async { to.write_all(piece).await.and(to.flush().await) });
@@ -221,6 +226,7 @@ pub async fn write_all<T>(
                 io::Error::new(io::ErrorKind::TimedOut, "the other side does not read")
             })??;
         }
+
         if gathered.len() > RETAINED_BYTES_MAX {
             gathered = BytesMut::new();
         }
@@ -307,7 +313,7 @@ mod tests {
         reader.set_silence_max(LIVELY_SILENCE_MAX);
         write(&mut a, &String::from("one")).await.unwrap();
         assert_eq!(reader.next::<String>().await.unwrap().unwrap(), "one");
-        let heard = Instant::now();
+        let last_received = Instant::now();
         let given_up = loop {
             tokio::select! {
                 read = reader.next::<String>() => break read.unwrap_err(),
@@ -315,7 +321,7 @@ mod tests {
             }
         };
         assert_eq!(
-            (given_up.kind(), heard.elapsed()),
+            (given_up.kind(), last_received.elapsed()),
             (io::ErrorKind::TimedOut, LIVELY_SILENCE_MAX)
         );
     }

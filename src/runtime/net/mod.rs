@@ -2,7 +2,7 @@
 //! a simulator can replace the network here.
 //!
 //! - `sockets`, or `simulated`: streams
-//! - [`open_as_many_as_allowed`]: limit of open files, and so of sockets
+//! - [`raise_open_files_limit`]: limit of open files, and so of sockets
 //! - [`FileShare`]: open files that two listeners share
 //! - [`check_reachable`]: form of addresses that are announced to other processes
 //! - [`read_text`]: files that operators write
@@ -35,7 +35,7 @@ pub use address::{
     check_reachable, check_reachable_url, has_host_name, is_name_of, split_address, with_port,
 };
 pub use address_limit::{AddressLimit, AddressPermit};
-pub use files::{FilePermit, FileReserve, FileShare, file_shortage, open_as_many_as_allowed};
+pub use files::{FilePermit, FileReserve, FileShare, file_shortage, raise_open_files_limit};
 pub use log_throttle::LogThrottle;
 #[cfg(feature = "simulation")]
 use simulated as streams;

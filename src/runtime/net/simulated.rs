@@ -49,16 +49,17 @@ pub(super) async fn bind(address: &str) -> io::Result<(BoundListener, SocketAddr
         let address = bound.address();
         return Ok((BoundListener::Simulated(bound), address));
     }
-    sockets::bind(address)
-        .await
-        .map(|(bound, address)| (BoundListener::Socket(bound), address))
+
+    let (bound, address) = sockets::bind(address).await?;
+    Ok((BoundListener::Socket(bound), address))
 }
 
 pub(super) async fn accept(bound: &BoundListener) -> io::Result<(Stream, SocketAddr)> {
     match bound {
-        BoundListener::Socket(bound) => sockets::accept(bound)
-            .await
-            .map(|(stream, from)| (Stream::Socket(stream), from)),
+        BoundListener::Socket(bound) => {
+            let (stream, from) = sockets::accept(bound).await?;
+            Ok((Stream::Socket(stream), from))
+        }
         BoundListener::Simulated(bound) => {
             let (pipe, from) = poll_fn(|cx| bound.poll_accept(cx)).await?;
             Ok((Stream::Pipe(pipe), from))

@@ -31,6 +31,7 @@ pub(super) async fn bind(address: &str) -> io::Result<(BoundListener, SocketAddr
     SockRef::from(&bound).listen(BACKLOG)?;
     // Accepted connections inherit this option. Systems without it buffer more.
     let _ = SockRef::from(&bound).set_tcp_notsent_lowat(UNSENT_BYTES);
+
     let address = bound.local_addr()?;
     Ok((bound, address))
 }
@@ -76,7 +77,8 @@ mod tests {
         client.set_recv_buffer_size(4096).unwrap();
         let _client = client.connect(address).await.unwrap();
         let (stream, _) = accept(&bound).await.unwrap();
-        let (mut taken, chunk) = (0, [0; 4096]);
+        let mut taken = 0;
+        let chunk = [0; 4096];
         while let Ok(more) = stream.try_write(&chunk) {
             taken += more;
         }

@@ -1,6 +1,7 @@
 //! Contents of frames. Both ends of a stream name the same [`Frame`] type for each direction, and
 //! no other value can be sent or received.
 
+use std::fmt::Display;
 use std::io;
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -93,34 +94,53 @@ pub fn encode<T: Frame>(value: &T) -> Encoded<T> {
     let mut frame = value
         .append_to(frame)
         .expect("wire types have a binary form");
+
     let length = u32::try_from(frame.len() - 4).expect("a frame is far shorter than 4 GiB");
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Encoded(frame.into(), PhantomData)
 }
 
+/// Reason why a frame is not exactly one message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The frame does not begin with a message.
+    #[error(transparent)]
+    Malformed(#[from] postcard::Error),
+    /// Bytes follow the message. Both ends have agreed on a version, so the reader has
+    /// misunderstood the writer.
+    #[error("{trailing} of its {total} bytes are left over")]
+    TrailingBytes {
+        /// Bytes after the message.
+        trailing: usize,
+        /// Bytes of the frame.
+        total: usize,
+    },
+}
+
 /// Decodes a frame without its length prefix.
 ///
 /// # Errors
-/// A sentence, if the frame is not exactly one `T`. Both ends have agreed on a version, so bytes
-/// that are left over show that the reader has misunderstood the writer.
-pub fn decode<T: Frame>(frame: &[u8]) -> Result<T, String> {
-    match T::take_from(frame) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!(
-            "{} of its {} bytes are left over",
-            rest.len(),
-            frame.len()
-        )),
-        Err(error) => Err(error.to_string()),
+/// If the frame is not exactly one `T`.
+pub fn decode<T: Frame>(frame: &[u8]) -> Result<T, DecodeError> {
+    let (value, rest) = T::take_from(frame)?;
+    if !rest.is_empty() {
+        return Err(DecodeError::TrailingBytes {
+            trailing: rest.len(),
+            total: frame.len(),
+        });
     }
+    Ok(value)
 }
 
 /// Counts and logs a frame that can't be decoded, and returns the error that ends its stream.
-pub(super) fn undecodable(stream: &'static str, why: String) -> io::Error {
+pub(super) fn undecodable(stream: &'static str, error: impl Display) -> io::Error {
     metrics::counter!("switchboard_undecodable_frames_total", "stream" => stream).increment(1);
-    let error = io::Error::new(io::ErrorKind::InvalidData, why);
     if WARNINGS.is_due() {
         tracing::warn!(stream, %error, "a frame can't be decoded");
     }
-    io::Error::new(error.kind(), format!("a frame that can't be read: {error}"))
+
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("a frame that can't be read: {error}"),
+    )
 }

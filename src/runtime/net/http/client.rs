@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::USER_AGENT;
-use axum::http::uri::Scheme;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
@@ -14,14 +13,16 @@ use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use switchboard_deadline::Deadline;
 
+use super::addresses::address_of;
 use super::credentials;
 use super::destinations::{Destinations, ForbiddenDestination};
-use super::tls::{Connector, DialFn, Dialer, Tls, cause_of};
+use super::dialer::{DialFn, Dialer};
+use super::tls::{Connector, Tls, cause_of};
 use crate::net::attempts::{AttemptLimit, HeldBack};
 use crate::secrets::ClusterSecrets;
 
 /// User agent of all requests. Some firewalls refuse requests without one.
-const SENDER: HeaderValue =
+const OWN_USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("Switchboard/", env!("CARGO_PKG_VERSION")));
 
 /// Lifetime of an idle connection in the pool. Shorter than in servers (5 s in Node.js), so that a
@@ -43,8 +44,15 @@ pub struct Client {
     pool: Pool<Connector, Full<Bytes>>,
     connector: Connector,
     answer_bytes_max: usize,
-    attempts: Option<(PeerKind, Arc<AttemptLimit<String>>)>,
+    attempts: Option<PeerAttempts>,
     secrets: Option<Arc<ClusterSecrets>>,
+}
+
+/// Limit of attempts that a client shares with its clones.
+#[derive(Clone)]
+struct PeerAttempts {
+    kind: PeerKind,
+    limit: Arc<AttemptLimit<String>>,
 }
 
 /// Kind of the peers of a client. It decides what counts as one peer, and which answers show that
@@ -171,28 +179,28 @@ fn pool(connector: &Connector, is_title_case: bool) -> Pool<Connector, Full<Byte
 impl Client {
     /// Creates a client with its own pool. It trusts the authorities of the process.
     pub fn new() -> Self {
-        Self::encrypting(Tls::of_process(), Dialer::Direct)
+        Self::with_tls(Tls::of_process(), Dialer::Direct)
     }
 
     /// Creates a client for URLs that callers name. It connects only where the rule allows, and
     /// limits its attempts at a failing [`PeerKind::Receiver`].
     pub fn to_callers(destinations: Arc<Destinations>) -> Self {
-        Self::encrypting(Tls::of_process(), Dialer::Limited(destinations))
+        Self::with_tls(Tls::of_process(), Dialer::Limited(destinations))
             .limit_attempts(PeerKind::Receiver)
     }
 
     /// Creates a client that opens its connections with a function.
     pub fn dialing(dial: DialFn) -> Self {
-        Self::encrypting(Tls::of_process(), Dialer::Custom(dial))
+        Self::with_tls(Tls::of_process(), Dialer::Custom(dial))
     }
 
     /// Creates a client that trusts these authorities besides those of the system.
     #[cfg(test)]
     pub(crate) fn trusting(authorities: super::Authorities) -> Self {
-        Self::encrypting(Arc::new(Tls::trusting(authorities)), Dialer::Direct)
+        Self::with_tls(Arc::new(Tls::trusting(authorities)), Dialer::Direct)
     }
 
-    pub(super) fn encrypting(tls: Arc<Tls>, dialer: Dialer) -> Self {
+    pub(super) fn with_tls(tls: Arc<Tls>, dialer: Dialer) -> Self {
         let connector = Connector::new(tls, dialer);
         let pool = pool(&connector, false);
         Self {
@@ -219,7 +227,10 @@ impl Client {
     #[must_use]
     pub fn limit_attempts(self, kind: PeerKind) -> Self {
         Self {
-            attempts: Some((kind, Arc::default())),
+            attempts: Some(PeerAttempts {
+                kind,
+                limit: Arc::default(),
+            }),
             ..self
         }
     }
@@ -266,6 +277,7 @@ impl Client {
         let answer = self
             .send(method, url, headers, body, deadline, within)
             .await?;
+
         let (head, body) = answer.into_parts();
         let address = address_of(&parse(url)?);
         let limit = self.answer_bytes_max;
@@ -282,6 +294,7 @@ impl Client {
             }
             Err(_) => return Err(ClientError::Timeout { address, within }),
         };
+
         Ok(Response {
             status: head.status,
             headers: head.headers,
@@ -316,6 +329,7 @@ impl Client {
         let answer = self
             .send(method, url, headers, body, deadline, within)
             .await?;
+
         let (head, body) = answer.into_parts();
         let address = address_of(&parse(url)?);
         Ok(ResponseStream {
@@ -345,6 +359,7 @@ impl Client {
         let (uri, mut credentials) = credentials::take(parse(&plain)?);
         credentials::sign(&mut credentials, &body);
         let address = address_of(&uri);
+
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.uri_mut() = uri;
@@ -355,7 +370,11 @@ impl Client {
                 .entry(name)
                 .or_insert_with(|| value.clone());
         }
-        request.headers_mut().entry(USER_AGENT).or_insert(SENDER);
+        request
+            .headers_mut()
+            .entry(USER_AGENT)
+            .or_insert(OWN_USER_AGENT);
+
         let exchange = async {
             match deadline.limit(self.pool.request(request)).await {
                 Ok(Ok(answer)) => Ok(answer),
@@ -366,9 +385,10 @@ impl Client {
                 }),
             }
         };
-        let Some((kind, limit)) = &self.attempts else {
+        let Some(PeerAttempts { kind, limit }) = &self.attempts else {
             return exchange.await;
         };
+
         let peer = if *kind == PeerKind::Process {
             &address
         } else {
@@ -391,6 +411,7 @@ impl Client {
                 });
             }
         };
+
         let answered = exchange.await;
         attempt.end(match &answered {
             Ok(answer) => kind
@@ -407,36 +428,22 @@ impl Client {
 /// # Errors
 /// The reason why not.
 pub fn check_url(url: &str) -> Result<(), ClientError> {
-    parse(url).map(drop)
+    parse(url)?;
+    Ok(())
 }
 
 fn parse(url: &str) -> Result<Uri, ClientError> {
-    let uri: Option<Uri> = url.parse().ok();
-    let is_usable = |uri: &Uri| {
-        matches!(uri.scheme_str(), Some("http" | "https"))
-            && uri.host().is_some_and(|host| !host.is_empty())
-    };
-    uri.filter(is_usable).ok_or_else(|| {
-        let why = "it must begin with http:// or https:// and name a host";
-        ClientError::Url {
-            url: credentials::without_secrets(url),
-            why,
-        }
-    })
-}
+    if let Ok(uri) = url.parse::<Uri>()
+        && matches!(uri.scheme_str(), Some("http" | "https"))
+        && uri.host().is_some_and(|host| !host.is_empty())
+    {
+        return Ok(uri);
+    }
 
-/// Address of the server, `host:port`.
-pub(super) fn address_of(uri: &Uri) -> String {
-    let usual = if uri.scheme() == Some(&Scheme::HTTPS) {
-        443
-    } else {
-        80
-    };
-    format!(
-        "{}:{}",
-        uri.host().unwrap_or_default(),
-        uri.port_u16().unwrap_or(usual)
-    )
+    Err(ClientError::Url {
+        url: credentials::without_secrets(url),
+        why: "it must begin with http:// or https:// and name a host",
+    })
 }
 
 fn classify(error: &PoolError, address: String) -> ClientError {
@@ -446,12 +453,14 @@ fn classify(error: &PoolError, address: String) -> ClientError {
             why: why.clone(),
         };
     }
+
     let mut why = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(inner) = cause {
         why = inner.to_string();
         cause = inner.source();
     }
+
     if error.is_connect() {
         ClientError::Connect { address, why }
     } else {
@@ -495,6 +504,7 @@ impl ResponseStream {
                 self.buffer.advance(1);
                 return Ok(Some(line));
             }
+
             searched = self.buffer.len();
             if searched > LINE_BYTES_MAX {
                 return Err(ClientError::TooLarge {
@@ -502,6 +512,7 @@ impl ResponseStream {
                     limit: LINE_BYTES_MAX,
                 });
             }
+
             match self.next_data().await? {
                 Some(data) => self.buffer.extend_from_slice(&data),
                 None if self.buffer.is_empty() => return Ok(None),
@@ -512,7 +523,8 @@ impl ResponseStream {
 
     /// Reads a refusal completely: its body is short.
     pub async fn refusal(self) -> Result<Response, ClientError> {
-        let (status, headers) = (self.status, self.headers.clone());
+        let status = self.status;
+        let headers = self.headers.clone();
         Ok(Response {
             status,
             headers,
@@ -529,6 +541,7 @@ impl ResponseStream {
             };
             body.extend_from_slice(&part);
         }
+
         body.truncate(limit);
         Ok(body.freeze())
     }
@@ -542,6 +555,7 @@ impl ResponseStream {
             if frame.is_ok() {
                 self.silence = None;
             }
+
             match frame {
                 Ok(Some(Ok(frame))) => {
                     if let Ok(data) = frame.into_data() {

@@ -12,7 +12,7 @@ use switchboard_deadline::Deadline;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::destinations::{ResolveFn, translated};
+use super::addresses::{ResolveFn, translated};
 use crate::lock::Lock;
 
 /// Function that lists the addresses of all processes of the cluster, as `host:port`.
@@ -31,10 +31,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 const RESOLVED_AT_ONCE: usize = 16;
 
 /// Addresses that belong to no machine, because they are reserved for documentation.
-const NOWHERE: (Ipv4Addr, Ipv6Addr) = (
-    Ipv4Addr::new(192, 0, 2, 1),
-    Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1),
-);
+const NOWHERE_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+const NOWHERE_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
 /// Listeners of this process and of all others.
 pub(super) struct ClusterListeners {
@@ -85,6 +83,7 @@ impl ClusterListeners {
         {
             return true;
         }
+
         let listed = self.listed().await;
         // Hardly any receiver has the port of a listener, so names are rarely resolved.
         let on_port = listed
@@ -92,6 +91,7 @@ impl ClusterListeners {
             .filter(|listener| port_of(listener) == Some(address.port()));
         let lookups: Vec<_> = on_port.map(|listener| self.resolved(listener)).collect();
         let listeners = stream::iter(lookups).buffer_unordered(RESOLVED_AT_ONCE);
+
         let is_reached = |listeners: Arc<[SocketAddr]>| {
             listeners.iter().any(|listener| reaches(address, *listener))
         };
@@ -108,6 +108,7 @@ impl ClusterListeners {
         {
             return known;
         }
+
         let fresh: Arc<[String]> = (self.list)().await.into();
         *listed = Some(CachedValue::new(Arc::clone(&fresh)));
         self.names
@@ -129,9 +130,11 @@ impl ClusterListeners {
         {
             return known;
         }
+
         let found = Deadline::after(RESOLVE_TIMEOUT)
             .limit((self.resolve)(listener.to_owned()))
             .await;
+
         let mut names = self.names.lock();
         let addresses = match found {
             Ok(Ok(addresses)) => addresses.into(),
@@ -158,7 +161,9 @@ fn reaches(address: SocketAddr, listener: SocketAddr) -> bool {
     if address.port() != listener.port() {
         return false;
     }
-    let (to, at) = (translated(address.ip()), translated(listener.ip()));
+
+    let to = translated(address.ip());
+    let at = translated(listener.ip());
     let has_several = || !at.is_loopback() && (at.is_unspecified() || is_of_this_machine(at));
     to == at || (has_several() && is_of_this_machine(to))
 }
@@ -170,11 +175,8 @@ fn is_of_this_machine(ip: IpAddr) -> bool {
     if crate::simulation::world().is_some() {
         return false;
     }
-    let nowhere: IpAddr = if ip.is_ipv4() {
-        NOWHERE.0.into()
-    } else {
-        NOWHERE.1.into()
-    };
+
+    let nowhere = if ip.is_ipv4() { NOWHERE_V4 } else { NOWHERE_V6 };
     let binds = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
     ip.is_loopback() || (binds(ip) && !binds(nowhere))
 }
@@ -214,8 +216,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn names_are_resolved_where_the_port_fits_and_stay_known_for_a_while() {
-        let (lists, lookups) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
-        let (listing, resolving) = (Arc::clone(&lists), Arc::clone(&lookups));
+        let lists = Arc::<AtomicUsize>::default();
+        let lookups = Arc::<AtomicUsize>::default();
+        let listing = Arc::clone(&lists);
+        let resolving = Arc::clone(&lookups);
         let list: ListAddresses = Arc::new(move || {
             listing.fetch_add(1, Ordering::Relaxed);
             Box::pin(ready(vec![

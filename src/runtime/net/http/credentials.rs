@@ -42,26 +42,27 @@ pub(super) fn sign(headers: &mut HeaderMap, body: &[u8]) {
     let keys = headers
         .remove(SIGNING_KEYS)
         .and_then(|text| SigningKeys::from_text(text.to_str().ok()?));
-    let id = || format!("msg_{}", random::nonce());
-    headers.extend(
-        keys.map(|keys| Signer::with(&keys).sign(&id(), clock::wall_ms() / 1000, body))
-            .unwrap_or_default(),
-    );
+    let Some(keys) = keys else {
+        return;
+    };
+
+    let id = format!("msg_{}", random::nonce());
+    headers.extend(Signer::with(&keys).sign(&id, clock::wall_ms() / 1000, body));
 }
 
 /// Whether the plain credentials of a URL list this header.
 pub(super) fn has_header(url: &str, name: &str) -> bool {
     split(url)
-        .and_then(|(_, credentials, _)| listed(credentials))
+        .and_then(|parts| listed_headers(parts.credentials))
         .is_some_and(|headers| headers.contains_key(name))
 }
 
 /// Host, path and query of a URL.
 pub fn location_of(url: &str) -> &str {
-    split(url)
-        .map(|(.., rest)| rest)
-        .or_else(|| Some(url.split_once("://")?.1))
-        .unwrap_or(url)
+    match split(url) {
+        Some(parts) => parts.location,
+        None => url.split_once("://").map_or(url, |(_, location)| location),
+    }
 }
 
 /// Splits a URL into the URL without credentials and the equivalent headers.
@@ -72,17 +73,16 @@ pub(super) fn take(uri: Uri) -> (Uri, HeaderMap) {
     else {
         return (uri, HeaderMap::new());
     };
-    let headers = listed(credentials)
+    let headers = listed_headers(credentials)
         .unwrap_or_else(|| HeaderMap::from_iter([(AUTHORIZATION, basic(credentials))]));
+
     let host = host
         .parse()
         .expect("what follows the credentials of an authority is one");
     let mut parts = uri.into_parts();
     parts.authority = Some(host);
-    (
-        Uri::from_parts(parts).expect("only the authority is another one"),
-        headers,
-    )
+    let uri = Uri::from_parts(parts).expect("only the authority is another one");
+    (uri, headers)
 }
 
 fn basic(credentials: &str) -> HeaderValue {
@@ -90,37 +90,55 @@ fn basic(credentials: &str) -> HeaderValue {
     let mut plain: Vec<u8> = percent_decode_str(user).collect();
     plain.push(b':');
     plain.extend(percent_decode_str(password));
+
     let mut header = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(plain)))
         .expect("base64 is one line");
     header.set_sensitive(true);
     header
 }
 
-fn listed(credentials: &str) -> Option<HeaderMap> {
-    let lines = String::from_utf8(
-        URL_SAFE_NO_PAD
-            .decode(credentials.strip_prefix(HEADERS)?)
-            .ok()?,
-    )
-    .ok()?;
-    lines
-        .lines()
-        .map(|line| {
-            line.split_once(':')
-                .and_then(|(name, value)| header(name, value).ok())
-        })
-        .collect()
+/// Headers that credentials of [`with_headers`] list; `None` for any other credentials.
+fn listed_headers(credentials: &str) -> Option<HeaderMap> {
+    let encoded = credentials.strip_prefix(HEADERS)?;
+    let lines = String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
+
+    let parse = |line: &str| {
+        let (name, value) = line.split_once(':')?;
+        header(name, value).ok()
+    };
+    lines.lines().map(parse).collect()
 }
 
-/// Checks a header. The error does not contain its value.
-fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let parsed = HeaderName::try_from(name.trim())
-        .map_err(|_| String::from("a name is not that of a header"))?;
+/// Reason why headers can't become the credentials of a URL. It never contains a header's value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HeadersError {
+    /// A name is invalid.
+    #[error("a name is not that of a header")]
+    InvalidName,
+    /// This header describes the connection or the length of the body.
+    #[error("{0} belongs to the connection")]
+    Reserved(HeaderName),
+    /// The value of this header is invalid.
+    #[error("{0} has a control character")]
+    InvalidValue(HeaderName),
+    /// The URL has a mask in place of its credentials.
+    #[error("they replace all credentials, so give the URL without {MASK}@, or with its password")]
+    MaskedCredentials,
+    /// The headers have this number of bytes, which is too many.
+    #[error("they have {0} bytes; at most {max}", max = HEADER_BYTES_MAX)]
+    TooLarge(usize),
+}
+
+/// Checks a header.
+fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), HeadersError> {
+    let parsed = HeaderName::try_from(name.trim()).map_err(|_| HeadersError::InvalidName)?;
     if RESERVED.contains(&parsed.as_str()) {
-        return Err(format!("{parsed} belongs to the connection"));
+        return Err(HeadersError::Reserved(parsed));
     }
-    let mut value = HeaderValue::try_from(value.trim())
-        .map_err(|_| format!("{parsed} has a control character"))?;
+
+    let Ok(mut value) = HeaderValue::try_from(value.trim()) else {
+        return Err(HeadersError::InvalidValue(parsed));
+    };
     value.set_sensitive(true);
     Ok((parsed, value))
 }
@@ -129,19 +147,16 @@ fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> 
 /// encrypted like a password.
 ///
 /// # Errors
-/// A sentence about an invalid header.
-pub fn with_headers(url: &str, headers: &BTreeMap<String, String>) -> Result<String, String> {
-    let Some((scheme, rest)) = url.split_once("://").filter(|_| !headers.is_empty()) else {
+/// If a header is invalid, the headers are too large, or the credentials of the URL are masked.
+pub fn with_headers(url: &str, headers: &BTreeMap<String, String>) -> Result<String, HeadersError> {
+    let Some((scheme, _)) = url.split_once("://").filter(|_| !headers.is_empty()) else {
         return Ok(url.to_owned());
     };
-    let (credentials, rest) = split(url).map_or((None, rest), |(_, credentials, rest)| {
-        (Some(credentials), rest)
-    });
+    let credentials = split(url).map(|parts| parts.credentials);
     if credentials == Some(MASK) {
-        return Err(format!(
-            "they replace all credentials, so give the URL without {MASK}@, or with its password"
-        ));
+        return Err(HeadersError::MaskedCredentials);
     }
+
     let mut all: HeaderMap = headers
         .iter()
         .map(|(name, value)| header(name, value))
@@ -149,70 +164,80 @@ pub fn with_headers(url: &str, headers: &BTreeMap<String, String>) -> Result<Str
     if let Some(credentials) = credentials {
         all.entry(AUTHORIZATION).or_insert(basic(credentials));
     }
+
     let lines: Vec<u8> = all
         .iter()
         .flat_map(|(name, value)| [name.as_ref(), &b":"[..], value.as_bytes(), b"\n"].concat())
         .collect();
     if lines.len() > HEADER_BYTES_MAX {
-        return Err(format!(
-            "they have {} bytes; at most {HEADER_BYTES_MAX}",
-            lines.len()
-        ));
+        return Err(HeadersError::TooLarge(lines.len()));
     }
-    Ok(format!(
-        "{scheme}://{HEADERS}{}@{rest}",
-        URL_SAFE_NO_PAD.encode(lines)
-    ))
+
+    let encoded = URL_SAFE_NO_PAD.encode(lines);
+    let location = location_of(url);
+    Ok(format!("{scheme}://{HEADERS}{encoded}@{location}"))
 }
 
-/// Scheme, credentials and rest of a URL that has credentials.
-fn split(url: &str) -> Option<(&str, &str, &str)> {
+/// Parts of a URL that has credentials: `scheme://credentials@location`.
+struct UrlParts<'a> {
+    scheme: &'a str,
+    credentials: &'a str,
+    location: &'a str,
+}
+
+impl UrlParts<'_> {
+    /// Purpose of the key for the credentials of this URL. So a caller who copies encrypted
+    /// credentials into a URL with another host does not get them decrypted.
+    fn purpose(&self) -> String {
+        format!("credentials for {}://{}", self.scheme, self.location)
+    }
+
+    /// The same URL with other credentials.
+    fn with_credentials(&self, credentials: &str) -> String {
+        format!("{}://{credentials}@{}", self.scheme, self.location)
+    }
+}
+
+/// Splits a URL; `None` if it has no credentials.
+fn split(url: &str) -> Option<UrlParts<'_>> {
     let (scheme, rest) = url.split_once("://")?;
-    let at = rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())].rfind('@')?;
-    Some((scheme, &rest[..at], &rest[at + 1..]))
-}
-
-/// Purpose of the key for the credentials of one URL. So a caller who copies encrypted credentials
-/// into a URL with another host does not get them decrypted.
-fn purpose(scheme: &str, rest: &str) -> String {
-    format!("credentials for {scheme}://{rest}")
-}
-
-/// Whether a URL has a user or password that is not encrypted.
-pub fn has_plain_credentials(url: &str) -> bool {
-    split(url).is_some_and(|(_, credentials, _)| !is_sealed(credentials))
+    let authority_end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+    let at = rest[..authority_end].rfind('@')?;
+    Some(UrlParts {
+        scheme,
+        credentials: &rest[..at],
+        location: &rest[at + 1..],
+    })
 }
 
 /// URL to store in place of this one: its credentials are encrypted with the secret that is in use.
 /// `None` if they are so already, can't be read, or if there are none.
 pub fn seal_url(secrets: &ClusterSecrets, url: &str) -> Option<String> {
-    let (scheme, credentials, rest) = split(url)?;
-    let purpose = purpose(scheme, rest);
-    let plain = match is_sealed(credentials) {
-        true => {
-            secrets
-                .open(&purpose, &credentials.replace('_', "/"))
-                .filter(|opened| !opened.is_current)?
-                .text
+    let parts = split(url)?;
+    let purpose = parts.purpose();
+    let plain = if is_sealed(parts.credentials) {
+        let opened = secrets.open(&purpose, &parts.credentials.replace('_', "/"))?;
+        if opened.is_current {
+            return None;
         }
-        false => credentials.to_owned(),
+        opened.text
+    } else {
+        parts.credentials.to_owned()
     };
+
     // A slash would end the authority.
-    Some(format!(
-        "{scheme}://{}@{rest}",
-        secrets.seal(&purpose, &plain).replace('/', "_")
-    ))
+    let sealed = secrets.seal(&purpose, &plain).replace('/', "_");
+    Some(parts.with_credentials(&sealed))
 }
 
 /// URL with plain credentials; `None` if no secret decrypts them.
 pub fn open_url<'a>(secrets: Option<&ClusterSecrets>, url: &'a str) -> Option<Cow<'a, str>> {
-    let Some((scheme, credentials, rest)) =
-        split(url).filter(|(_, credentials, _)| is_sealed(credentials))
-    else {
+    let Some(parts) = split(url).filter(|parts| is_sealed(parts.credentials)) else {
         return Some(url.into());
     };
-    let opened = secrets?.open(&purpose(scheme, rest), &credentials.replace('_', "/"))?;
-    Some(format!("{scheme}://{}@{rest}", opened.text).into())
+
+    let opened = secrets?.open(&parts.purpose(), &parts.credentials.replace('_', "/"))?;
+    Some(parts.with_credentials(&opened.text).into())
 }
 
 /// URL for API answers and settings, without user and password. A text that is no URL stays
@@ -221,11 +246,13 @@ pub fn without_password(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else {
         return url.to_owned();
     };
+
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at(end);
     if let Some((_, host)) = authority.rsplit_once('@') {
         return format!("{scheme}://{MASK}@{host}{path}");
     }
+
     // A password that contains a slash makes the URL invalid, but the error must not show the
     // password either.
     let port = authority
@@ -245,6 +272,7 @@ pub fn without_secrets(url: &str) -> String {
     let Some((path, query)) = url.split_once('?') else {
         return url;
     };
+
     let masked = query.split('&').map(|pair| match pair.split_once('=') {
         Some((name, _)) => format!("{name}={MASK}"),
         None => MASK.to_owned(),
@@ -255,6 +283,10 @@ pub fn without_secrets(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn has_plain_credentials(url: &str) -> bool {
+        split(url).is_some_and(|parts| !is_sealed(parts.credentials))
+    }
 
     #[test]
     fn headers_travel_as_hidden_credentials() {
@@ -279,6 +311,7 @@ mod tests {
             assert!(
                 !with("http://host/", name, value)
                     .unwrap_err()
+                    .to_string()
                     .contains("hush")
             );
         }
@@ -352,7 +385,9 @@ mod tests {
             .unwrap();
             ClusterSecrets::read(&[file.path().to_owned()]).unwrap()
         };
-        let (old, both, new) = (secrets(&["a"]), secrets(&["b", "a"]), secrets(&["b"]));
+        let old = secrets(&["a"]);
+        let both = secrets(&["b", "a"]);
+        let new = secrets(&["b"]);
         let long = format!("http://ann:hunter{}@shop.test", "_2".repeat(300));
         for url in [
             "https://ann:hunter%2F@shop.test:8443/a@b?c",

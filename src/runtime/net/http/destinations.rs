@@ -14,11 +14,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::http::Uri;
-use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use switchboard_deadline::Deadline;
 
-use super::client::address_of;
+use super::addresses::{ResolveFn, address_of, resolve, translated};
 use super::cluster_listeners::{ClusterListeners, ListAddresses};
 use crate::net::{self, LogThrottle, Stream};
 
@@ -40,14 +39,6 @@ const METADATA_ADDRESSES: [IpAddr; 6] = [
 
 /// First groups of the IPv6 network in which AWS serves the metadata of a machine.
 const AWS_SERVICES: [u16; 2] = [0xfd00, 0xec2];
-
-/// First groups of the IPv6 addresses that a NAT64 gateway translates. The last two groups contain
-/// the IPv4 address.
-const NAT64: [u16; 2] = [0x64, 0xff9b];
-
-/// Function that resolves `host:port`.
-pub(super) type ResolveFn =
-    Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
 
 /// Destination that an operator allows: a network such as `10.0.0.0/8`, an address, a host name, or
 /// all hosts of a domain as `*.example.com`.
@@ -89,14 +80,14 @@ impl FromStr for AllowedDestination {
             .strip_prefix('[')
             .and_then(|text| text.strip_suffix(']'))
             .unwrap_or(text);
-        let address = || {
-            bare.parse::<IpAddr>()
-                .ok()
-                .map(|ip| IpNet::from(ip.to_canonical()))
-        };
-        if let Some(network) = bare.parse().ok().or_else(address) {
+        if let Ok(network) = bare.parse() {
             return Ok(Self(DestinationPattern::Network(network)));
         }
+        if let Ok(ip) = bare.parse::<IpAddr>() {
+            let network = IpNet::from(ip.to_canonical());
+            return Ok(Self(DestinationPattern::Network(network)));
+        }
+
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         match name.strip_prefix('*') {
             Some(domain) if domain.strip_prefix('.').is_some_and(is_host_name) => {
@@ -226,6 +217,7 @@ impl Destinations {
         let Some(uri) = url.parse::<Uri>().ok().filter(|uri| uri.host().is_some()) else {
             return Ok(());
         };
+
         let address = address_of(&uri);
         match address.parse() {
             Ok(address) => self.check(host_of(&uri), address).await,
@@ -237,9 +229,10 @@ impl Destinations {
     fn check_name(&self, host: &str) -> Result<(), ForbiddenDestination> {
         let may_lead_on =
             |allowed: &AllowedDestination| allowed.is_network() || allowed.names(host);
-        match self.allowed.is_empty() || self.allowed.iter().any(may_lead_on) {
-            true => Ok(()),
-            false => Err(ForbiddenDestination::NotAllowed(host.to_owned())),
+        if self.allowed.is_empty() || self.allowed.iter().any(may_lead_on) {
+            Ok(())
+        } else {
+            Err(ForbiddenDestination::NotAllowed(host.to_owned()))
         }
     }
 
@@ -260,12 +253,14 @@ impl Destinations {
         if ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST) {
             return Err(ForbiddenDestination::NoMachine(ip));
         }
+
         if self.allowed.iter().any(|allowed| allowed.contains(ip)) {
             return Ok(());
         }
         if !self.allowed.is_empty() && !self.allowed.iter().any(|allowed| allowed.names(host)) {
             return Err(ForbiddenDestination::NotAllowed(ip.to_string()));
         }
+
         // An allowed name allows no link-local address: others may control the name.
         if is_link_local(ip) {
             Err(ForbiddenDestination::LinkLocal(ip))
@@ -283,6 +278,7 @@ impl Destinations {
             .limit((self.resolve)(address.to_owned()))
             .await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
+
         if found.is_empty()
             && !self.allowed.is_empty()
             && !self.allowed.iter().any(|allowed| allowed.names(host))
@@ -312,6 +308,7 @@ impl Destinations {
             }
             Err(failure)
         };
+
         let attempt = Deadline::after(net::CONNECT_TIMEOUT).limit(attempt);
         attempt
             .await
@@ -321,13 +318,15 @@ impl Destinations {
     /// Resolves `host:port` to the addresses that the rule allows.
     async fn allowed_addresses(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let (mut allowed, mut refusal) = (Vec::new(), None);
+        let mut allowed = Vec::new();
+        let mut refusal = None;
         for found in (self.resolve)(address.to_owned()).await? {
             match self.check(host, found).await {
                 Ok(()) => allowed.push(found),
                 Err(forbidden) => refusal = Some(forbidden),
             }
         }
+
         match refusal {
             Some(forbidden) if allowed.is_empty() => {
                 if self.refusals.is_due() {
@@ -343,33 +342,6 @@ impl Destinations {
 /// Host of a URL, which has one.
 fn host_of(uri: &Uri) -> &str {
     uri.host().unwrap_or_default()
-}
-
-/// Resolves `host:port`. A simulated network has no names.
-async fn resolve(address: String) -> io::Result<Vec<SocketAddr>> {
-    #[cfg(feature = "simulation")]
-    if crate::simulation::world().is_some() {
-        return address
-            .parse()
-            .map(|address| vec![address])
-            .map_err(io::Error::other);
-    }
-    Ok(tokio::net::lookup_host(address).await?.collect())
-}
-
-/// Address at which packets to `ip` arrive: the IPv4 address, if `ip` only contains one.
-pub(super) fn translated(ip: IpAddr) -> IpAddr {
-    match ip.to_canonical() {
-        IpAddr::V6(v6) => {
-            let [.., a, b, c, d] = v6.octets();
-            if v6.segments().starts_with(&NAT64) {
-                Ipv4Addr::new(a, b, c, d).into()
-            } else {
-                v6.into()
-            }
-        }
-        v4 => v4,
-    }
 }
 
 /// Whether an address is link-local, or that of a cloud's metadata service.

@@ -7,11 +7,13 @@
 //!   [`Authorities`] are further certificate authorities that it trusts.
 //! - [`Destinations`] is the rule for requests to URLs that callers name.
 
+mod activity;
+mod addresses;
 mod client;
 mod cluster_listeners;
 mod credentials;
 mod destinations;
-mod pace;
+mod dialer;
 mod proxies;
 mod refusals;
 mod serve;
@@ -20,18 +22,18 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod tunnel;
 
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
 pub use credentials::{
-    SIGNING_KEYS, has_plain_credentials, location_of, open_url, seal_url, with_headers,
-    without_password, without_secrets,
+    HeadersError, SIGNING_KEYS, location_of, open_url, seal_url, with_headers, without_password,
+    without_secrets,
 };
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
+pub use dialer::DialFn;
 pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};
 pub use refusals::warn_of_proxy_header;
 pub use serve::{ListenerInfo, LongTargets, Responder, ServeLimits, serve, serve_stream};
 pub use socket::Socket;
 pub use takeover::taking_over;
-pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted, connect_unverified};
+pub use tls::{Authorities, AuthoritiesError, connect_encrypted, connect_unverified};

@@ -51,11 +51,15 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let one = || text.parse::<IpAddr>().ok().map(IpNet::from);
-        let network = text.parse::<IpNet>().ok().or_else(one);
-        network.map(Self).ok_or_else(|| {
-            format!("{text:?} is neither a network such as 10.0.0.0/8 nor an address")
-        })
+        if let Ok(network) = text.parse::<IpNet>() {
+            return Ok(Self(network));
+        }
+        match text.parse::<IpAddr>() {
+            Ok(address) => Ok(Self(address.into())),
+            Err(_) => Err(format!(
+                "{text:?} is neither a network such as 10.0.0.0/8 nor an address"
+            )),
+        }
     }
 }
 
@@ -78,6 +82,7 @@ impl Proxies {
         if self.trusted.is_empty() || !self.trusts(from.ip()) {
             return client;
         }
+
         for hop in hops(headers) {
             let Some(hop) = hop else { break };
             client = hop;
@@ -90,22 +95,21 @@ impl Proxies {
 
     /// Reason why a request counts as that of `client` although its headers name another one;
     /// `None` if there is no such conflict.
-    pub fn unheard(&self, client: IpAddr, headers: &HeaderMap) -> Option<String> {
-        let is_heard = hops(headers)
+    pub fn ignored_header_reason(&self, client: IpAddr, headers: &HeaderMap) -> Option<String> {
+        let names_client = hops(headers)
             .flatten()
             .any(|hop| hop.ip().to_canonical() == client);
-        if is_heard
-            || ![X_FORWARDED_FOR, FORWARDED]
-                .iter()
-                .any(|name| headers.contains_key(*name))
-        {
+        let has_header = headers.contains_key(X_FORWARDED_FOR) || headers.contains_key(FORWARDED);
+        if names_client || !has_header {
             return None;
         }
-        Some(match self.trusts(client) {
-            true => format!("the proxy {client} names no client in X-Forwarded-For"),
-            false => format!(
+
+        Some(if self.trusts(client) {
+            format!("the proxy {client} names no client in X-Forwarded-For")
+        } else {
+            format!(
                 "{client} is not among --trusted-proxies, so all clients behind it count as one"
-            ),
+            )
         })
     }
 
@@ -139,16 +143,15 @@ fn hops(headers: &HeaderMap) -> impl Iterator<Item = Option<SocketAddr>> {
 /// Parses an entry of `X-Forwarded-For`: an address, with or without a port.
 fn hop(text: &str) -> Option<SocketAddr> {
     let text = text.trim();
+    if let Ok(with_port) = text.parse() {
+        return Some(with_port);
+    }
+
     let bare = text
         .strip_prefix('[')
         .and_then(|text| text.strip_suffix(']'))
         .unwrap_or(text);
-    let one = || {
-        bare.parse::<IpAddr>()
-            .ok()
-            .map(|address| SocketAddr::new(address, 0))
-    };
-    text.parse().ok().or_else(one)
+    Some(SocketAddr::new(bare.parse().ok()?, 0))
 }
 
 /// Whether bytes are the start of a PROXY protocol header.
@@ -156,7 +159,7 @@ pub fn begins_header(bytes: &[u8]) -> bool {
     bytes.starts_with(LINE_START) || bytes.starts_with(&SIGNATURE)
 }
 
-fn wrong(why: &str) -> io::Error {
+fn invalid_header(why: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("no header of the PROXY protocol: {why}"),
@@ -169,15 +172,17 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     // No header of either version is shorter.
     let mut header = vec![0; SIGNATURE.len()];
     stream.read_exact(&mut header).await?;
+
     if header == SIGNATURE {
         let fixed = stream.read_u32().await?.to_be_bytes();
         let length = usize::from(u16::from_be_bytes([fixed[2], fixed[3]]));
         if length > PROXY_BYTES_MAX {
-            return Err(wrong("it is longer than 4,096 bytes"));
+            return Err(invalid_header("it is longer than 4,096 bytes"));
         }
         header.extend(fixed);
         stream.take(length as u64).read_to_end(&mut header).await?;
     }
+
     // A line does not contain its length, and the bytes after it belong to the request.
     while header.starts_with(LINE_START)
         && !header.ends_with(b"\r\n")
@@ -185,8 +190,9 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     {
         header.push(stream.read_u8().await?);
     }
+
     let (parsed, _) = ProxyHeader::parse(&header, ParseConfig::default())
-        .map_err(|error| wrong(&error.to_string()))?;
+        .map_err(|error| invalid_header(&error.to_string()))?;
     Ok(parsed.proxied_address().map(|addresses| addresses.source))
 }
 
@@ -260,28 +266,28 @@ mod tests {
     #[test]
     fn a_client_that_is_named_in_vain_is_told_why() {
         let proxies = behind(&["10.0.0.0/8"]);
-        let unheard = |client: &str, header: &str, value: &str| {
+        let ignored_header_reason = |client: &str, header: &str, value: &str| {
             let headers = HeaderMap::from_iter([(header.parse().unwrap(), value.parse().unwrap())]);
-            proxies.unheard(client.parse().unwrap(), &headers)
+            proxies.ignored_header_reason(client.parse().unwrap(), &headers)
         };
         for header in ["x-forwarded-for", "forwarded"] {
-            let why = unheard("192.0.2.1", header, "198.51.100.1").unwrap();
+            let why = ignored_header_reason("192.0.2.1", header, "198.51.100.1").unwrap();
             assert!(
                 why.contains("192.0.2.1 is not among --trusted-proxies"),
                 "{why}"
             );
         }
         assert!(
-            unheard("10.0.0.1", "forwarded", "for=198.51.100.1")
+            ignored_header_reason("10.0.0.1", "forwarded", "for=198.51.100.1")
                 .unwrap()
                 .contains("X-Forwarded-For")
         );
         assert_eq!(
-            unheard("198.51.100.1", "x-forwarded-for", "1.2.3.4, 198.51.100.1"),
+            ignored_header_reason("198.51.100.1", "x-forwarded-for", "1.2.3.4, 198.51.100.1"),
             None,
             "it was heard"
         );
-        assert_eq!(unheard("192.0.2.1", "accept", "*/*"), None);
+        assert_eq!(ignored_header_reason("192.0.2.1", "accept", "*/*"), None);
     }
 
     fn header(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
@@ -344,10 +350,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_trusted_speak_for_others() {
-        let (proxies, bytes) = (
-            behind(&["10.0.0.0/8"]),
-            header(1, 0x11, &[198, 51, 100, 1, 10, 0, 0, 1, 0, 5, 0, 80]),
-        );
+        let proxies = behind(&["10.0.0.0/8"]);
+        let bytes = header(1, 0x11, &[198, 51, 100, 1, 10, 0, 0, 1, 0, 5, 0, 80]);
         let mut stream = &bytes[..];
         let stranger = at("203.0.113.9:5");
         assert_eq!(

@@ -45,10 +45,9 @@ pub(super) fn answer(status: StatusCode, code: &str, message: &str) -> String {
         status,
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
     );
-    let (body, retry) = (
-        body(code, message, temporary),
-        if temporary { "retry-after: 1\r\n" } else { "" },
-    );
+    let body = body(code, message, temporary);
+    let retry = if temporary { "retry-after: 1\r\n" } else { "" };
+
     let head =
         format!("HTTP/1.1 {status}\r\n{retry}connection: close\r\ncontent-type: application/json");
     format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
@@ -73,6 +72,7 @@ pub(super) fn in_place_of(written: &[u8], opening: Opening) -> Option<String> {
         .strip_prefix(b"HTTP/1.1 ")?
         .split_first_chunk::<3>()?;
     let status = StatusCode::from_bytes(status).ok()?;
+
     let (code, message) = match (status.as_u16(), opening) {
         (400 | 414 | 431, _) if !is_bare(written) => return None,
         (400, Opening::ProxyHeader) => return Some(unexpected_proxy_header()),
@@ -94,7 +94,7 @@ pub(super) fn in_place_of(written: &[u8], opening: Opening) -> Option<String> {
     Some(answer(status, code, message))
 }
 
-/// Whether these bytes are one head without a type of content, which every refusal of ours has.
+/// Whether these bytes are one head without `content-type`. Every refusal of ours has that header.
 fn is_bare(written: &[u8]) -> bool {
     let text = String::from_utf8_lossy(written);
     text.split_once("\r\n\r\n")

@@ -26,7 +26,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tower_service::Service;
 
-use super::pace::{ActivityTracker, ExceededTimeout, TrackedBody};
+use super::activity::{ActivityTracker, ExceededTimeout, TrackedBody};
 use super::proxies::Proxies;
 use super::refusals;
 use super::socket::{Socket, SocketPermit};
@@ -123,16 +123,18 @@ impl ServeLimits {
     }
 
     /// Waits until a connection is idle while the listener drains.
-    async fn idle_in_drain(&self, pace: &ActivityTracker) {
+    async fn idle_in_drain(&self, activity: &ActivityTracker) {
         let Some(mut is_draining) = self.is_draining.clone() else {
             return pending().await;
         };
+
         while is_draining
             .wait_for(|is_draining| *is_draining)
             .await
             .is_ok()
         {
-            pace.exceeded(self.header_timeout, DRAINING_IDLE_TIMEOUT)
+            activity
+                .exceeded(self.header_timeout, DRAINING_IDLE_TIMEOUT)
                 .await;
             if *is_draining.borrow() {
                 return;
@@ -142,7 +144,7 @@ impl ServeLimits {
     }
 
     /// Counts a refusal or a close caused by the limit with this name.
-    fn exceeded(&self, limit: &'static str) {
+    fn count_exceeded(&self, limit: &'static str) {
         let process = Arc::clone(&self.process);
         metrics::counter!("switchboard_limits_exceeded_total", "process" => process, "limit" => limit).increment(1);
     }
@@ -193,19 +195,20 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let open = Arc::new(Semaphore::new(limits.connections_max));
-    let places = Arc::new(AddressLimit::new(
+    let per_address = Arc::new(AddressLimit::new(
         u32::try_from(limits.per_address_max).unwrap_or(u32::MAX),
     ));
     let limits = Arc::new(limits);
     let mut connections = JoinSet::new();
+
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            Some(ended) = connections.join_next() => report(ended),
+            Some(ended) = connections.join_next() => log_panic(ended),
             (stream, from) = listener.accept() => {
-                let place = places.take(from.ip());
-                if place.is_none() && !limits.proxies.trusts(from.ip()) {
+                let address_permit = per_address.take(from.ip());
+                if address_permit.is_none() && !limits.proxies.trusts(from.ip()) {
                     refuse_connection(&stream, from, &ReachedLimit::Address, &limits);
                     continue;
                 }
@@ -213,22 +216,24 @@ pub async fn serve(
                     refuse_connection(&stream, from, &ReachedLimit::Listener, &limits);
                     continue;
                 };
-                let pace = ActivityTracker::new();
-                let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
+
+                let activity = ActivityTracker::new();
+                let socket = Socket::new(stream, limits.write_stall, Arc::clone(&activity), permit);
                 let to = Some(listener.address());
                 // Each poll locks the token, so a connection has one of its own.
-                let served = connection(socket, pace, from, to, router.clone(), Arc::clone(&limits), stop.child_token());
+                let served = connection(socket, activity, from, to, router.clone(), Arc::clone(&limits), stop.child_token());
                 connections.spawn(async move {
                     served.await;
-                    drop(place);
+                    drop(address_permit);
                 });
             }
         }
     }
+
     drop(listener);
     let ended = Deadline::after(limits.drain).limit(async {
         while let Some(ended) = connections.join_next().await {
-            report(ended);
+            log_panic(ended);
         }
     });
     if ended.await.is_err() {
@@ -248,14 +253,16 @@ pub fn serve_stream(
     limits: Arc<ServeLimits>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let pace = ActivityTracker::new();
+    let activity = ActivityTracker::new();
     let permit =
         SocketPermit::take(&Arc::new(Semaphore::new(1)), None).expect("nobody else has the permit");
-    let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
-    Box::pin(connection(socket, pace, from, None, router, limits, stop))
+    let socket = Socket::new(stream, limits.write_stall, Arc::clone(&activity), permit);
+    Box::pin(connection(
+        socket, activity, from, None, router, limits, stop,
+    ))
 }
 
-fn report(ended: Result<(), JoinError>) {
+fn log_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
@@ -284,17 +291,19 @@ fn refuse_connection(stream: &Stream, from: SocketAddr, full: &ReachedLimit, lim
             "too many connections of this address are open",
         ),
     };
+
     // A client that begins with TLS could not read the refusal.
     if limits.tls.is_none() {
         let _ = stream.try_write(refusals::answer(status, code, message).as_bytes());
     }
-    limits.exceeded(limits.connections_setting);
+
+    limits.count_exceeded(limits.connections_setting);
     tracing::debug!(%from, ?full, "a connection above the limit was refused");
 }
 
 async fn connection(
     mut socket: Socket,
-    pace: Arc<ActivityTracker>,
+    activity: Arc<ActivityTracker>,
     from: SocketAddr,
     to: Option<SocketAddr>,
     router: impl Responder,
@@ -310,31 +319,35 @@ async fn connection(
         return;
     };
     if let Some(tls) = &limits.tls
-        && !encrypted(&mut socket, tls, from, &limits, &stop).await
+        && !tls_handshake(&mut socket, tls, from, &limits, &stop).await
     {
         return;
     }
+
     socket.begin_http();
     // Enough for the largest head and a part of the body. The buffer grows only when a request
     // needs it.
     let buffer_bytes_max = (2 * limits.header_bytes_max).max(16 << 10)
         + limits.long_targets.map_or(0, |long| long.bytes_max);
-    let (asked, takeover) = (AtomicBool::new(false), Lock::new(None));
+    let has_request = AtomicBool::new(false);
+    let takeover = Lock::new(None);
     let service = service_fn(|request: Request<Incoming>| {
-        asked.store(true, Ordering::Relaxed);
-        pace.begin_request();
+        has_request.store(true, Ordering::Relaxed);
+        activity.begin_request();
         track(
             answer(request, &router, from, &listener, &limits),
-            Arc::clone(&pace),
+            Arc::clone(&activity),
             &takeover,
             &limits,
         )
     });
+
     let mut served = http1::Builder::new()
         .header_read_timeout(None::<Duration>)
         .max_buf_size(buffer_bytes_max)
         .serve_connection(TokioIo::new(socket), service)
         .with_upgrades();
+
     // Only a poll of `served` fills the slot, so a poll after that one needs no waker.
     let taken = || poll_fn(|_| takeover.lock().take().map_or(Poll::Pending, Poll::Ready));
     let ended = tokio::select! {
@@ -344,14 +357,14 @@ async fn connection(
             let Some(socket) = served.into_parts().map(|parts| parts.io.into_inner()) else { return };
             return taken.complete(socket).await;
         }
-        late = pace.exceeded(limits.header_timeout, limits.idle_timeout) => {
+        late = activity.exceeded(limits.header_timeout, limits.idle_timeout) => {
             // A connection that was idle after a request has exceeded no limit.
-            if late == ExceededTimeout::Head || !asked.load(Ordering::Relaxed) {
-                limits.exceeded("handshake_timeout");
+            if late == ExceededTimeout::Head || !has_request.load(Ordering::Relaxed) {
+                limits.count_exceeded("handshake_timeout");
             }
             return tracing::debug!(%from, ?late, "an HTTP connection is closed");
         }
-        () = limits.idle_in_drain(&pace) => return,
+        () = limits.idle_in_drain(&activity) => return,
         () = stop.cancelled() => {
             std::pin::Pin::new(&mut served).graceful_shutdown();
             tokio::select! {
@@ -361,6 +374,7 @@ async fn connection(
             }
         }
     };
+
     if let Err(error) = ended {
         tracing::debug!(%from, %error, "an HTTP connection ended early");
     }
@@ -370,7 +384,7 @@ async fn connection(
 /// and hyper never gets it.
 async fn track(
     answer: impl Future<Output = Response<Body>>,
-    pace: Arc<ActivityTracker>,
+    activity: Arc<ActivityTracker>,
     slot: &Lock<Option<Takeover>>,
     limits: &ServeLimits,
 ) -> Result<Response<TrackedBody>, Infallible> {
@@ -379,10 +393,9 @@ async fn track(
         *slot.lock() = Some(takeover);
         return pending().await;
     }
-    if limits
-        .is_draining
-        .as_ref()
-        .is_some_and(|is_draining| *is_draining.borrow())
+
+    if let Some(is_draining) = &limits.is_draining
+        && *is_draining.borrow()
     {
         // An upgrade has a value of its own.
         answer
@@ -390,7 +403,7 @@ async fn track(
             .entry(header::CONNECTION)
             .or_insert(HeaderValue::from_static("close"));
     }
-    Ok(answer.map(|body| TrackedBody { body, pace }))
+    Ok(answer.map(|body| TrackedBody { body, activity }))
 }
 
 /// Address of the client, which a trusted proxy may name; `None` if the connection can't go on.
@@ -415,7 +428,7 @@ async fn client_address(
 }
 
 /// Makes the TLS handshake. Returns whether the connection can go on.
-async fn encrypted(
+async fn tls_handshake(
     socket: &mut Socket,
     tls: &ListenerTls,
     from: SocketAddr,
@@ -429,7 +442,7 @@ async fn encrypted(
         Some(Ok(Err(error))) if error.kind() == io::ErrorKind::UnexpectedEof => {}
         Some(Ok(Err(error))) => tracing::debug!(%from, %error, "a TLS handshake failed"),
         Some(Err(_)) => {
-            limits.exceeded("handshake_timeout");
+            limits.count_exceeded("handshake_timeout");
             tracing::debug!(%from, "a TLS handshake took too long");
         }
         None => {}
@@ -447,6 +460,7 @@ fn answer<'r, R: Responder>(
     if let Some(refusal) = refuse(&request, limits) {
         return Either::Left(std::future::ready(refusal));
     }
+
     let client = limits.proxies.client(from, request.headers());
     request.extensions_mut().insert(ConnectInfo(client));
     request.extensions_mut().insert(Arc::clone(listener));
@@ -463,18 +477,19 @@ fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<
     let additional_bytes = limits.additional_uri_bytes(uri.path());
     let uri_bytes_max = limits.uri_bytes_max + additional_bytes;
     if uri_bytes > uri_bytes_max {
-        limits.exceeded("uri_bytes");
+        limits.count_exceeded("uri_bytes");
         let message =
             format!("the request target has {uri_bytes} bytes; the limit is {uri_bytes_max}");
         return Some(refusal(StatusCode::URI_TOO_LONG, "too_large", &message));
     }
+
     let header_bytes: usize = request
         .headers()
         .iter()
         .map(|(name, value)| name.as_str().len() + value.len() + 4)
         .sum();
     if header_bytes + uri_bytes > limits.header_bytes_max + additional_bytes {
-        limits.exceeded("header_bytes_max");
+        limits.count_exceeded("header_bytes_max");
         let message = format!(
             "the headers have {header_bytes} bytes; the limit is {}",
             limits.header_bytes_max
@@ -485,6 +500,7 @@ fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<
             &message,
         ));
     }
+
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
         let message = format!("a request has exactly one Host header; this one has {hosts}");
@@ -496,12 +512,12 @@ fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<
 fn refusal(status: StatusCode, code: &str, message: &str) -> Response<Body> {
     let mut response = Response::new(Body::from(refusals::body(code, message, false)));
     *response.status_mut() = status;
-    response.headers_mut().insert(
+
+    let headers = response.headers_mut();
+    headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
-    response
-        .headers_mut()
-        .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }

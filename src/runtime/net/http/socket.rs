@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
 
-use super::pace::ActivityTracker;
+use super::activity::ActivityTracker;
 use super::refusals::{self, Opening};
 use crate::net::tls::{ListenerTls, OpeningByte};
 use crate::net::{FilePermit, FileShare, Stream};
@@ -31,7 +31,7 @@ pub struct Socket {
     write_stall: Duration,
     /// Set only while a write waits, so that an idle connection needs no timer.
     stalled: Option<Pin<Box<Sleep>>>,
-    pace: Arc<ActivityTracker>,
+    activity: Arc<ActivityTracker>,
     _open: SocketPermit,
 }
 
@@ -60,11 +60,11 @@ impl SocketPermit {
 }
 
 impl Socket {
-    /// Wraps a stream. The socket reports all traffic to `pace`, and releases `open` when dropped.
+    /// Wraps a stream. The socket reports all traffic to `activity`, and releases `open` on drop.
     pub(super) fn new(
         stream: Stream,
         write_stall: Duration,
-        pace: Arc<ActivityTracker>,
+        activity: Arc<ActivityTracker>,
         open: SocketPermit,
     ) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl Socket {
             refusal: None,
             write_stall,
             stalled: None,
-            pace,
+            activity,
             _open: open,
         }
     }
@@ -115,12 +115,12 @@ impl Socket {
     /// Begins HTTP. The bytes so far were a PROXY protocol header or a handshake.
     pub(super) fn begin_http(&mut self) {
         self.opening = None;
-        self.pace.rest();
+        self.activity.set_idle();
     }
 
-    /// Takes these bytes if they are an unexplained refusal, and returns whether it did.
-    fn explains(&mut self, written: &[u8]) -> bool {
-        if written.starts_with(b"HTTP/1.1 4") && self.pace.is_in_head() {
+    /// Replaces these bytes if they are a refusal of hyper without a body. Returns whether it did.
+    fn replace_refusal(&mut self, written: &[u8]) -> bool {
+        if written.starts_with(b"HTTP/1.1 4") && self.activity.is_in_head() {
             let refusal = refusals::in_place_of(written, self.opening.unwrap_or(Opening::Other));
             self.refusal = refusal.map(|text| Box::new(text.into()));
         }
@@ -147,6 +147,7 @@ impl Socket {
             self.stalled = None;
             return written;
         }
+
         let write_stall = self.write_stall;
         let stalled = self
             .stalled
@@ -166,7 +167,7 @@ impl Socket {
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.pace.sent();
+            self.activity.sent();
         }
         self.limit_stall(cx, written)
     }
@@ -191,14 +192,16 @@ impl AsyncRead for Socket {
             && let Some(first) = self.first.take()
         {
             buf.put_slice(&[first]);
-            self.pace.received();
+            self.activity.received();
             return Poll::Ready(Ok(()));
         }
+
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.opening
-                .get_or_insert_with(|| Opening::of(&buf.filled()[before..]));
-            self.pace.received();
+            if self.opening.is_none() {
+                self.opening = Some(Opening::of(&buf.filled()[before..]));
+            }
+            self.activity.received();
         }
         read
     }
@@ -210,9 +213,10 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.explains(buf) {
+        if self.replace_refusal(buf) {
             return Poll::Ready(Ok(buf.len()));
         }
+
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.after_write(cx, written)
     }
@@ -223,10 +227,11 @@ impl AsyncWrite for Socket {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if let [only] = bufs
-            && self.explains(only)
+            && self.replace_refusal(only)
         {
             return Poll::Ready(Ok(only.len()));
         }
+
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.after_write(cx, written)
     }

@@ -44,6 +44,7 @@ impl Takeover {
     pub(super) fn of(response: &Response<Body>) -> Option<Self> {
         let Continuation { start, writer } =
             response.extensions().get::<Slot>()?.0.lock().take()?;
+
         let mut bytes =
             format!("HTTP/1.1 {}\r\nconnection: close\r\n", response.status()).into_bytes();
         // A router has added the length of the empty body.
@@ -55,6 +56,7 @@ impl Takeover {
             bytes.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
         bytes.extend([b"\r\n", &start[..]].concat());
+
         Some(Self(Continuation {
             start: bytes,
             writer,

@@ -154,9 +154,11 @@ async fn every_wait_and_every_answer_of_the_client_has_a_limit() {
 
 #[tokio::test]
 async fn requests_are_finished_before_the_end_up_to_the_deadline() {
-    let (begun, go) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let begun = Arc::new(Notify::new());
+    let go = Arc::new(Notify::new());
     let routes = {
-        let (begun, go) = (Arc::clone(&begun), Arc::clone(&go));
+        let begun = Arc::clone(&begun);
+        let go = Arc::clone(&go);
         Router::new()
             .route(
                 "/wait",
@@ -567,7 +569,9 @@ async fn an_idle_connection_outlives_the_time_for_a_head_and_a_slow_head_does_no
         String::from_utf8_lossy(&answer[..length]).into_owned()
     };
     let connect = async || net::connect(&server.address).await.unwrap();
-    let (mut pooled, mut unused, mut slow) = (connect().await, connect().await, connect().await);
+    let mut pooled = connect().await;
+    let mut unused = connect().await;
+    let mut slow = connect().await;
     for stream in [&mut pooled, &mut slow] {
         assert!(ask(stream).await.starts_with("HTTP/1.1 200"));
     }

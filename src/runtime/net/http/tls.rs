@@ -5,7 +5,6 @@
 //! so processes that only use plain HTTP save the cost.
 
 use std::error::Error;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -15,7 +14,6 @@ use std::time::Duration;
 
 use axum::http::Uri;
 use axum::http::uri::Scheme;
-use futures_util::future::BoxFuture;
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -25,9 +23,8 @@ use switchboard_deadline::Deadline;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 
-use super::client::address_of;
-use super::destinations::{Destinations, ForbiddenDestination};
-use super::tunnel;
+use super::destinations::ForbiddenDestination;
+use super::dialer::{Dialer, TcpConnector};
 use crate::net;
 use crate::net::tls::{ServerRule, ServerVerifier, certificates, client_provider};
 use crate::threads;
@@ -79,17 +76,18 @@ impl Authorities {
     /// If the file contains no certificate, or an invalid one: an operator who names a file relies
     /// on all of it.
     pub fn read(path: &Path) -> Result<Self, AuthoritiesError> {
-        let unread = |why: String| AuthoritiesError::Read {
+        let unreadable = |why: String| AuthoritiesError::Read {
             path: path.to_owned(),
             why,
         };
-        let bytes = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
-        let certificates = certificates(&bytes).map_err(|error| unread(error.to_string()))?;
+        let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+        let certificates = certificates(&bytes).map_err(|error| unreadable(error.to_string()))?;
         if certificates.is_empty() {
             return Err(AuthoritiesError::Empty {
                 path: path.to_owned(),
             });
         }
+
         for (position, certificate) in certificates.iter().enumerate() {
             RootCertStore::empty()
                 .add(certificate.clone())
@@ -106,11 +104,11 @@ impl Authorities {
     /// any client.
     pub fn trust(self) {
         // A second call has no effect, because connections may rely on the first.
-        let _ = OF_PROCESS.set(Arc::new(Tls::trusting(self)));
+        let _ = PROCESS_TLS.set(Arc::new(Tls::trusting(self)));
     }
 }
 
-static OF_PROCESS: OnceLock<Arc<Tls>> = OnceLock::new();
+static PROCESS_TLS: OnceLock<Arc<Tls>> = OnceLock::new();
 
 /// TLS configuration.
 #[derive(Debug, Default)]
@@ -122,7 +120,7 @@ pub(super) struct Tls {
 impl Tls {
     /// Configuration that all clients of this process share.
     pub(super) fn of_process() -> Arc<Self> {
-        Arc::clone(OF_PROCESS.get_or_init(Arc::default))
+        Arc::clone(PROCESS_TLS.get_or_init(Arc::default))
     }
 
     pub(super) fn trusting(authorities: Authorities) -> Self {
@@ -136,7 +134,7 @@ impl Tls {
     async fn config(&self) -> io::Result<Arc<ClientConfig>> {
         let read = || async {
             let authorities = self.authorities.clone();
-            threads::apart(move || configure(authorities))
+            threads::run_blocking(move || configure(authorities))
                 .await
                 .map_err(io::Error::other)?
         };
@@ -161,6 +159,7 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
              (ca-certificates), or name some with --ca-file"
         )));
     }
+
     with_verifier(ServerVerifier::new(
         Arc::new(roots),
         ServerRule::Host(trusted),
@@ -174,6 +173,7 @@ fn with_verifier(verifier: Arc<ServerVerifier>) -> io::Result<Arc<ClientConfig>>
         .map_err(io::Error::other)?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
+
     let mut config = builder.with_no_client_auth();
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     Ok(Arc::new(config))
@@ -192,12 +192,14 @@ pub async fn connect_encrypted(
 ) -> io::Result<net::Stream> {
     let name = ServerName::try_from(host.to_owned());
     let name = name.map_err(|_| io::Error::other(format!("{host:?} is no host name")))?;
+
     let mut config = ClientConfig::clone(&*Tls::of_process().config().await?);
     config.alpn_protocols.clear();
     if let Some(own) = own {
         config.client_auth_cert_resolver =
             Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     }
+
     connect_with(Arc::new(config), address, name).await
 }
 
@@ -207,17 +209,12 @@ pub async fn connect_encrypted(
 /// # Errors
 /// When the server is not reached, or speaks no TLS.
 pub async fn connect_unverified(address: &str) -> io::Result<net::Stream> {
-    let config = with_verifier(ServerVerifier::new(
-        Arc::new(RootCertStore::empty()),
-        ServerRule::Unverified,
-    ))?;
+    let no_roots = Arc::new(RootCertStore::empty());
+    let config = with_verifier(ServerVerifier::new(no_roots, ServerRule::Unverified))?;
+
     // With an IP address as its name, the server presents its default certificate.
-    connect_with(
-        config,
-        address,
-        ServerName::from(std::net::Ipv4Addr::LOCALHOST),
-    )
-    .await
+    let name = ServerName::from(std::net::Ipv4Addr::LOCALHOST);
+    connect_with(config, address, name).await
 }
 
 async fn connect_with(
@@ -229,7 +226,7 @@ async fn connect_with(
     let handshake = TlsConnector::from(config).connect(name, plain);
     match Deadline::after(HANDSHAKE_TIMEOUT).limit(handshake).await {
         Ok(Ok(encrypted)) => Ok(net::Stream::encrypted(encrypted, Arc::default())),
-        Ok(Err(error)) => Err(io::Error::other(in_words(&error))),
+        Ok(Err(error)) => Err(io::Error::other(explain(&error))),
         Err(_) => Err(io::Error::other("the TLS handshake took too long")),
     }
 }
@@ -251,26 +248,6 @@ impl Connector {
     }
 }
 
-/// Function that opens a connection to `host:port`.
-pub type DialFn = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<net::Stream>> + Send + Sync>;
-
-/// Way in which a client opens connections.
-#[derive(Clone)]
-pub(super) enum Dialer {
-    /// To any address.
-    Direct,
-    /// Only where the rule allows.
-    Limited(Arc<Destinations>),
-    /// With a function.
-    Custom(DialFn),
-}
-
-impl fmt::Debug for Dialer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Dialer")
-    }
-}
-
 impl tower_service::Service<Uri> for Connector {
     type Response = MaybeHttpsStream<TokioIo<net::Stream>>;
     type Error = io::Error;
@@ -286,6 +263,7 @@ impl tower_service::Service<Uri> for Connector {
             if uri.scheme() != Some(&Scheme::HTTPS) {
                 return tcp.call(uri).await.map(MaybeHttpsStream::Http);
             }
+
             let mut encrypted = HttpsConnector::from((tcp, tls.config().await?));
             match Deadline::after(net::CONNECT_TIMEOUT + HANDSHAKE_TIMEOUT)
                 .limit(encrypted.call(uri))
@@ -294,7 +272,7 @@ impl tower_service::Service<Uri> for Connector {
                 Ok(connected) => {
                     connected.map_err(|error| match cause_of::<ForbiddenDestination>(&*error) {
                         Some(forbidden) => io::Error::other(forbidden.clone()),
-                        None => io::Error::other(in_words(&*error)),
+                        None => io::Error::other(explain(&*error)),
                     })
                 }
                 Err(_) => Err(io::Error::other("the TLS handshake took too long")),
@@ -303,56 +281,11 @@ impl tower_service::Service<Uri> for Connector {
     }
 }
 
-/// Connector for plain TCP, through [`net::connect`], which a simulator can replace, or through a
-/// function.
-#[derive(Debug, Clone)]
-pub(super) struct TcpConnector(pub(super) Dialer);
-
-impl Dialer {
-    async fn connect(&self, uri: &Uri) -> io::Result<net::Stream> {
-        let address = address_of(uri);
-        let directly = async |address: String| match self {
-            Self::Direct => net::connect(&address).await,
-            Self::Limited(destinations) => destinations.connect(&address).await,
-            Self::Custom(dial) => dial(address).await,
-        };
-        let Some(proxy) = tunnel::proxy_for(uri).filter(|_| !matches!(self, Self::Custom(_)))
-        else {
-            return directly(address).await;
-        };
-        if let Self::Limited(destinations) = self {
-            destinations.check_for_proxy(&address).await?;
-        }
-        match tunnel::connect(&proxy, uri.clone()).await {
-            Ok(stream) => Ok(stream),
-            // The proxy of an environment may not reach the private network.
-            Err(refused) => directly(address)
-                .await
-                .map_err(|error| io::Error::other(format!("{error}, and {refused}"))),
-        }
-    }
-}
-
-impl tower_service::Service<Uri> for TcpConnector {
-    type Response = TokioIo<net::Stream>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let dialer = self.0.clone();
-        Box::pin(async move { dialer.connect(&uri).await.map(TokioIo::new) })
-    }
-}
-
 /// Error text that helps an operator to fix the problem.
-fn in_words(error: &(dyn Error + 'static)) -> String {
+fn explain(error: &(dyn Error + 'static)) -> String {
     use rustls::Error as Tls;
     match cause_of(error) {
-        Some(Tls::InvalidCertificate(why)) => of_certificate(why),
+        Some(Tls::InvalidCertificate(why)) => explain_certificate(why),
         Some(Tls::InvalidMessage(_)) => String::from("it does not speak TLS; is it plain http://?"),
         Some(Tls::AlertReceived(alert)) => format!("it refused the TLS handshake: {alert:?}"),
         Some(other) => format!("the TLS handshake failed: {other}"),
@@ -375,7 +308,7 @@ pub(super) fn cause_of<'a, T: Error + 'static>(
     }
 }
 
-fn of_certificate(why: &CertificateError) -> String {
+fn explain_certificate(why: &CertificateError) -> String {
     match why {
         CertificateError::UnknownIssuer => String::from(
             "its certificate has an untrusted issuer; a private authority is trusted with --ca-file",

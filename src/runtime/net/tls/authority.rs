@@ -103,7 +103,7 @@ impl fmt::Debug for IssuedCertificate {
 impl Authority {
     /// Derives the authority from a key. Every process that has the key gets the same authority.
     pub fn derived(key: &DerivedKey) -> Self {
-        Self::of_key(AUTHORITY, &usable(*key), Lifetime::Unlimited)
+        Self::of_key(AUTHORITY, &key_from_number(*key), Lifetime::Unlimited)
     }
 
     /// Creates an authority with a random key.
@@ -116,6 +116,7 @@ impl Authority {
         let public = SubjectPublicKeyInfoOwned::from_key(*key.verifying_key())
             .expect("the key has a public part");
         let subject = Name::from_str(subject).expect("the constant is a name");
+
         let builder = CertificateBuilder::new(
             Profile::Root,
             serial(),
@@ -142,6 +143,7 @@ impl Authority {
         let signer = SecretKey::from_pkcs8_pem(read_text(key)?.trim())
             .map_err(|_| unusable(key, "no key of `switchboard cert init`"))?;
         let signer = SigningKey::from(signer);
+
         let public = SubjectPublicKeyInfoOwned::from_key(*signer.verifying_key())
             .expect("the key has a public part");
         if public != read.tbs_certificate.subject_public_key_info {
@@ -150,6 +152,7 @@ impl Authority {
                 "this key does not belong to the certificate of the authority",
             ));
         }
+
         Ok(Self {
             certificate: read,
             key: signer,
@@ -168,6 +171,7 @@ impl Authority {
             let text = Ia5String::new(uri).map_err(|_| AuthorityError::Name(uri.clone()))?;
             names.push(GeneralName::UniformResourceIdentifier(text));
         }
+
         let key = random_key();
         let public = SubjectPublicKeyInfoOwned::from_key(*SigningKey::from(&key).verifying_key());
         let profile = Profile::Leaf {
@@ -176,6 +180,7 @@ impl Authority {
             enable_key_encipherment: false,
         };
         let subject = Name::from_str(PROCESS).expect("the constant is a name");
+
         let mut builder = CertificateBuilder::new(
             profile,
             serial(),
@@ -186,12 +191,9 @@ impl Authority {
         )
         .expect(SIGNS);
         builder.add_extension(&SubjectAltName(names)).expect(SIGNS);
-        builder
-            .add_extension(&ExtendedKeyUsage(vec![
-                ID_KP_SERVER_AUTH,
-                ID_KP_CLIENT_AUTH,
-            ]))
-            .expect(SIGNS);
+        let usages = ExtendedKeyUsage(vec![ID_KP_SERVER_AUTH, ID_KP_CLIENT_AUTH]);
+        builder.add_extension(&usages).expect(SIGNS);
+
         Ok(IssuedCertificate {
             certificate: builder.build::<DerSignature>().expect(SIGNS),
             key,
@@ -261,11 +263,15 @@ fn host_name(host: &str) -> Result<GeneralName, AuthorityError> {
             OctetString::new(bytes).expect("an address is short"),
         ));
     }
+
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '*');
-    let name = Some(host).filter(|host| !host.is_empty() && host.chars().all(is_part));
-    let name = name.and_then(|host| Ia5String::new(host).ok());
-    name.map(GeneralName::DnsName)
-        .ok_or_else(|| AuthorityError::Name(host.to_owned()))
+    if !host.is_empty()
+        && host.chars().all(is_part)
+        && let Ok(name) = Ia5String::new(host)
+    {
+        return Ok(GeneralName::DnsName(name));
+    }
+    Err(AuthorityError::Name(host.to_owned()))
 }
 
 fn validity(lifetime: Lifetime) -> Validity {
@@ -299,12 +305,12 @@ fn serial() -> SerialNumber {
 }
 
 fn random_key() -> SecretKey {
-    usable(random::secret())
+    key_from_number(random::secret())
 }
 
 /// Key with this number. One number in 2^32 is beyond the order of the curve; the next one that is
 /// not takes its place.
-fn usable(mut number: DerivedKey) -> SecretKey {
+fn key_from_number(mut number: DerivedKey) -> SecretKey {
     loop {
         match SecretKey::from_slice(&number) {
             Ok(key) => return key,
@@ -329,11 +335,9 @@ mod tests {
 
     #[test]
     fn the_same_key_gives_the_same_authority_everywhere() {
-        let (one, same, other) = (
-            Authority::derived(&[7; 32]),
-            Authority::derived(&[7; 32]),
-            Authority::derived(&[8; 32]),
-        );
+        let one = Authority::derived(&[7; 32]);
+        let same = Authority::derived(&[7; 32]);
+        let other = Authority::derived(&[8; 32]);
         let public = |authority: &Authority| {
             authority
                 .certificate

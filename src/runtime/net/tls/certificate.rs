@@ -111,8 +111,25 @@ pub enum CertificateError {
         /// File with the key.
         key: PathBuf,
         /// Reason.
-        why: String,
+        why: KeyPairError,
     },
+}
+
+/// Reason why a chain and a private key can't be used together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum KeyPairError {
+    /// The type or size of the key is not supported.
+    #[error("the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519")]
+    UnsupportedKey,
+    /// No certificate of the chain is for this key.
+    #[error("the key belongs to another certificate")]
+    OtherKey,
+    /// The TLS library can read no certificate of the chain.
+    #[error("the certificate is damaged, or is not of X.509 version 3")]
+    UnsupportedCertificate,
+    /// Names and validity of the certificate can't be read.
+    #[error("the certificate is damaged")]
+    DamagedCertificate,
 }
 
 impl fmt::Debug for Certificate {
@@ -135,6 +152,7 @@ impl Certificate {
         let private = private.ok_or_else(|| CertificateError::NoKey {
             path: key.to_owned(),
         })?;
+
         Self::of(chain, private).map_err(|why| CertificateError::Unusable {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
@@ -143,18 +161,14 @@ impl Certificate {
     }
 
     /// Joins a chain and its key.
-    ///
-    /// # Errors
-    /// A sentence with the reason why they can't be used.
     pub(super) fn of(
         mut chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, KeyPairError> {
         let key_digest = KeyDigest::of(key.secret_der());
         let key = provider().key_provider.load_private_key(key);
-        let key = key.map_err(
-            |_| "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519",
-        )?;
+        let key = key.map_err(|_| KeyPairError::UnsupportedKey)?;
+
         let check = |der: &CertificateDer<'static>| {
             CertifiedKey::new(vec![der.clone()], Arc::clone(&key)).keys_match()
         };
@@ -162,13 +176,15 @@ impl Certificate {
             let is_other_key = chain
                 .iter()
                 .any(|der| matches!(check(der), Err(rustls::Error::InconsistentKeys(_))));
-            return Err(String::from(match is_other_key {
-                true => "the key belongs to another certificate",
-                false => "the certificate is damaged, or is not of X.509 version 3",
-            }));
+            return Err(if is_other_key {
+                KeyPairError::OtherKey
+            } else {
+                KeyPairError::UnsupportedCertificate
+            });
         };
+
         let own = chain.remove(own);
-        let facts = CertificateFacts::of(&own).ok_or("the certificate is damaged")?;
+        let facts = CertificateFacts::of(&own).ok_or(KeyPairError::DamagedCertificate)?;
         Ok(Self {
             certified: Arc::new(CertifiedKey::new(ordered(own, chain), key)),
             key_digest,
@@ -179,29 +195,28 @@ impl Certificate {
     /// Checks that the certificate of this file is valid now, and returns the time for which that
     /// holds.
     pub(super) fn check_period(&self, path: &Path) -> Result<UnixTime, CertificateError> {
-        let (
-            CertificateFacts {
-                from_s, until_s, ..
-            },
-            now_s,
-        ) = (&self.facts, clock::wall_ms() / 1000);
-        let date = |s: &u64| clock::rfc3339(s.saturating_mul(1000));
-        let why = if *until_s < now_s {
-            format!("has expired at {}", date(until_s))
-        } else if *from_s > now_s + EARLY_S {
-            format!(
-                "is not valid before {}, or the clock of this machine is wrong",
-                date(from_s)
-            )
-        } else {
-            return Ok(UnixTime::since_unix_epoch(Duration::from_secs(
-                now_s.max(*from_s),
-            )));
-        };
-        Err(CertificateError::Period {
+        let CertificateFacts {
+            from_s, until_s, ..
+        } = self.facts;
+        let now_s = clock::wall_ms() / 1000;
+        let date = |s: u64| clock::rfc3339(s.saturating_mul(1000));
+        let invalid = |why| CertificateError::Period {
             path: path.to_owned(),
             why,
-        })
+        };
+
+        if until_s < now_s {
+            return Err(invalid(format!("has expired at {}", date(until_s))));
+        }
+        if from_s > now_s + EARLY_S {
+            return Err(invalid(format!(
+                "is not valid before {}, or the clock of this machine is wrong",
+                date(from_s)
+            )));
+        }
+
+        let valid_at = Duration::from_secs(now_s.max(from_s));
+        Ok(UnixTime::since_unix_epoch(valid_at))
     }
 
     /// Names and validity of the other certificates in the chain.
@@ -251,6 +266,7 @@ fn ordered(
         };
         chain.push(rest.remove(next));
     }
+
     chain.extend(rest);
     chain
 }
@@ -280,6 +296,7 @@ impl CertificateFacts {
             until_s: tbs.validity.not_after.to_unix_duration().as_secs(),
             ..Self::default()
         };
+
         let names = tbs
             .get::<SubjectAltName>()
             .ok()?
@@ -290,7 +307,11 @@ impl CertificateFacts {
                 GeneralName::UniformResourceIdentifier(uri) => {
                     facts.uris.push(uri.as_str().to_owned())
                 }
-                GeneralName::IpAddress(bytes) => facts.hosts.extend(address(bytes.as_bytes())),
+                GeneralName::IpAddress(bytes) => {
+                    if let Some(address) = ip_address(bytes.as_bytes()) {
+                        facts.hosts.push(address.to_string());
+                    }
+                }
                 _ => {}
             }
         }
@@ -311,9 +332,9 @@ pub fn read_facts(file: impl AsRef<[u8]>) -> Option<CertificateFacts> {
     CertificateFacts::of(encodings::certificates(file.as_ref()).ok()?.first()?)
 }
 
-fn address(bytes: &[u8]) -> Option<String> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
-        .map(|address| address.to_string())
+fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
+    if let Ok(v4) = <[u8; 4]>::try_from(bytes) {
+        return Some(v4.into());
+    }
+    <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from)
 }

@@ -73,16 +73,16 @@ impl CompactTls {
         early: &[u8],
     ) -> io::Result<Self> {
         let connection = UnbufferedServerConnection::new(config).map_err(invalid)?;
-        let (incoming, outgoing, received) = (early.to_vec(), Vec::new(), Vec::new());
         let mut this = Self {
             socket,
             connection,
-            incoming,
-            outgoing,
-            received,
+            incoming: early.to_vec(),
+            outgoing: Vec::new(),
+            received: Vec::new(),
             has_ended: false,
             is_closing: false,
         };
+
         loop {
             let progress = this.process();
             // An alert that explains a failure, too, is sent before the connection ends.
@@ -147,17 +147,20 @@ impl CompactTls {
                     )));
                 }
             };
+
             self.incoming.drain(..discard);
-            match (progress, failure.take()) {
-                (Some(_), Some(error)) => return Err(invalid(error)),
-                (Some(progress), None) => {
-                    if self.incoming.is_empty() {
-                        self.incoming = Vec::new();
-                    }
-                    return Ok(progress);
-                }
-                (None, earlier) => failure = earlier,
+
+            let Some(progress) = progress else {
+                continue;
+            };
+            if let Some(error) = failure {
+                return Err(invalid(error));
             }
+            if self.incoming.is_empty() {
+                // Frees the buffer.
+                self.incoming = Vec::new();
+            }
+            return Ok(progress);
         }
     }
 
@@ -170,6 +173,7 @@ impl CompactTls {
             // Without an end in the protocol, someone may have cut the connection.
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
         }
+
         self.incoming.extend_from_slice(buffer.filled());
         Poll::Ready(Ok(()))
     }
@@ -188,6 +192,7 @@ impl CompactTls {
                 Poll::Pending => break Poll::Pending,
             }
         };
+
         if sent == self.outgoing.len() {
             self.outgoing = Vec::new();
         } else {
@@ -211,6 +216,7 @@ impl CompactTls {
                     }
                 }
             });
+
             if exhausted {
                 Err(io::Error::other("the keys of this connection are used up"))
             } else {
@@ -230,6 +236,7 @@ impl CompactTls {
         if self.process()? != Progress::Open {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
+
         // Nothing has arrived since, so the state is the same.
         match self
             .connection
@@ -286,6 +293,7 @@ impl AsyncRead for CompactTls {
             if this.has_ended {
                 return Poll::Ready(Ok(()));
             }
+
             ready!(this.poll_receive(cx))?;
             this.process()?;
             // The protocol may have answered, for example to new keys. A full socket takes the
@@ -307,6 +315,7 @@ impl AsyncWrite for CompactTls {
         if this.outgoing.len() >= UNSENT_MAX {
             ready!(this.poll_send(cx))?;
         }
+
         let taken = buf.len().min(WRITE_BYTES_MAX);
         this.encrypt(&buf[..taken])?;
         // The rest is sent by the next write or flush.
@@ -338,6 +347,7 @@ impl AsyncWrite for CompactTls {
                 Ok(())
             });
         }
+
         ready!(this.poll_send(cx))?;
         Pin::new(&mut this.socket).poll_shutdown(cx)
     }

@@ -40,12 +40,13 @@ pub(super) fn private_key(bytes: &[u8]) -> Option<PrivateKeyDer<'static>> {
 /// block that follows a byte-order mark, or the end of another block in the same line.
 fn pem(bytes: &[u8]) -> Option<String> {
     let text = decode_text(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
+    if !text.contains("-----BEGIN ") {
+        return None;
+    }
+
     let lines: Vec<&str> = text.split(['\n', '\u{feff}']).map(str::trim).collect();
-    text.contains("-----BEGIN ").then(|| {
-        lines
-            .join("\n")
-            .replace("----------BEGIN ", "-----\n-----BEGIN ")
-    })
+    let trimmed = lines.join("\n");
+    Some(trimmed.replace("----------BEGIN ", "-----\n-----BEGIN "))
 }
 
 fn der_values(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {

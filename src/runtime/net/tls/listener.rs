@@ -66,6 +66,7 @@ impl ListenerTls {
             .iter()
             .map(|(chain, key)| Certificate::read(chain, key));
         let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
+
         let periods = certificates
             .iter()
             .zip(&files)
@@ -74,6 +75,7 @@ impl ListenerTls {
         if !accepts_plain && !invalid.is_empty() && invalid.len() == files.len() {
             return Err(invalid.swap_remove(0));
         }
+
         let store = Arc::new(CertificateStore(Lock::new(certificates.into())));
         let config = Arc::new(configure(Arc::clone(&store)).expect("the settings are constant"));
         Ok(Self {
@@ -99,11 +101,16 @@ impl ListenerTls {
     /// If a file can't be used, or a certificate is not valid now.
     pub fn reload(&self) -> Result<bool, CertificateError> {
         let read = |(chain, key): &(PathBuf, PathBuf)| {
-            Certificate::read(chain, key).and_then(|fresh| fresh.check_period(chain).map(|_| fresh))
+            let fresh = Certificate::read(chain, key)?;
+            fresh.check_period(chain)?;
+            Ok(fresh)
         };
         let fresh: Vec<_> = self.files.iter().map(read).collect();
-        let (mut certificates, mut first_error) = (self.store.0.lock(), None);
-        let (mut next, mut has_changed) = (certificates.to_vec(), false);
+
+        let mut certificates = self.store.0.lock();
+        let mut first_error = None;
+        let mut next = certificates.to_vec();
+        let mut has_changed = false;
         for (certificate, fresh) in next.iter_mut().zip(fresh) {
             match fresh {
                 Ok(fresh) => {
@@ -113,8 +120,12 @@ impl ListenerTls {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
+
         *certificates = next.into();
-        first_error.map_or(Ok(has_changed), Err)
+        match first_error {
+            Some(error) => Err(error),
+            None => Ok(has_changed),
+        }
     }
 
     /// Names and validity of all certificates.
@@ -149,10 +160,12 @@ impl ListenerTls {
 
     /// Classifies a connection by its first byte.
     pub fn classify(&self, first: u8) -> OpeningByte {
-        match (first, self.accepts_plain) {
-            (super::TLS_RECORD, _) => OpeningByte::Tls,
-            (_, true) => OpeningByte::Plain,
-            (_, false) => OpeningByte::Refused,
+        if first == super::TLS_RECORD {
+            OpeningByte::Tls
+        } else if self.accepts_plain {
+            OpeningByte::Plain
+        } else {
+            OpeningByte::Refused
         }
     }
 
@@ -172,6 +185,7 @@ impl ListenerTls {
         let Some(secrets) = &self.secrets else {
             return Arc::clone(&self.config);
         };
+
         let tickets = Arc::new(SharedTickets::new(Arc::clone(secrets)));
         let resolver = TicketBinder {
             store: Arc::clone(&self.store),
@@ -191,6 +205,7 @@ fn configure(store: Arc<CertificateStore>) -> Result<ServerConfig, Error> {
         .with_no_client_auth()
         .with_cert_resolver(store);
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
+
     // Tickets resume a session without state in this process, so that many clients can come back
     // at once.
     config.ticketer = rustls::crypto::ring::Ticketer::new()?;
@@ -217,12 +232,14 @@ impl CertificateStore {
                 .choose_scheme(hello.signature_schemes())
                 .is_some()
         };
+
         let named = hello.server_name().and_then(|host| {
             certificates
                 .iter()
                 .filter(usable)
                 .find(|certificate| certificate.covers(host))
         });
+
         // Without a usable one, the handshake fails with an error that names the reason.
         let chosen = named
             .or_else(|| certificates.iter().find(usable))

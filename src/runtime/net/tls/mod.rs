@@ -27,7 +27,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 
 pub use authority::{Authority, AuthorityError, CertificateOrder, IssuedCertificate, Lifetime};
-pub use certificate::{Certificate, CertificateError, CertificateFacts, read_facts};
+pub use certificate::{Certificate, CertificateError, CertificateFacts, KeyPairError, read_facts};
 pub(super) use compact::CompactTls;
 pub(super) use encodings::certificates;
 pub use listener::{ListenerTls, OpeningByte};

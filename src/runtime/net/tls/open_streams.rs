@@ -35,6 +35,7 @@ impl OpenStreams {
             // The next search is as many streams away as are open.
             self.0.reserve(self.0.len());
         }
+
         let cutoff = Arc::default();
         self.0.push(OpenStream {
             peer,
@@ -59,9 +60,13 @@ impl OpenStreams {
             let Some(cutoff) = stream.cutoff.upgrade() else {
                 return false;
             };
+
             if stream.trusted_by == version || is_trusted(&stream.chain, stream.opened) {
-                (stream.trusted_by, stream.is_suspect) = (version, false);
-            } else if std::mem::replace(&mut stream.is_suspect, true) {
+                stream.trusted_by = version;
+                stream.is_suspect = false;
+            } else if !stream.is_suspect {
+                stream.is_suspect = true;
+            } else {
                 cutoff.cut();
                 closed.push(stream.peer.clone());
                 return false;

@@ -80,6 +80,7 @@ impl PeerName {
             "gateway" => PeerRole::Gateway,
             _ => return None,
         };
+
         let id = percent_decode_str(id).decode_utf8().ok()?.into_owned();
         (!id.is_empty()).then_some(Self { role, id })
     }

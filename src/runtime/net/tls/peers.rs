@@ -145,10 +145,12 @@ impl PeerTls {
             secrets.reload()?;
         }
         let fresh = configure(&self.credentials, &self.name)?;
+
         let mut configs = self.configs.lock();
         if configs.sources == fresh.sources {
             return Ok(false);
         }
+
         *configs = Arc::new(Configs {
             version: configs.version + 1,
             ..fresh
@@ -167,7 +169,10 @@ impl PeerTls {
     pub fn close_untrusted(&self) -> Vec<PeerName> {
         let configs = Arc::clone(&self.configs.lock());
         // A certificate needs only the usage for the direction of its stream.
-        let is_trusted = |chain: &[_], at| configs.trust.check(chain, at).iter().any(Result::is_ok);
+        let is_trusted = |chain: &[_], at| {
+            let verdicts = configs.trust.check(chain, at);
+            verdicts.as_server.is_ok() || verdicts.as_client.is_ok()
+        };
         self.streams.lock().review(configs.version, is_trusted)
     }
 
@@ -179,19 +184,20 @@ impl PeerTls {
     /// Names and validity of the operator's certificate for this process. One that was made from
     /// the shared secret never ends.
     pub fn facts(&self) -> Option<CertificateFacts> {
-        self.issued().map(|configs| configs.own.facts.clone())
+        self.configs_from_files()
+            .map(|configs| configs.own.facts.clone())
     }
 
     /// Names and validity of the certificates that follow that of [`Self::facts`] in its chain.
     pub fn issuers(&self) -> Vec<CertificateFacts> {
-        self.issued()
+        self.configs_from_files()
             .map(|configs| configs.own.issuers())
             .unwrap_or_default()
     }
 
     /// Names and validity of the operator's authorities.
     pub fn authorities(&self) -> Vec<CertificateFacts> {
-        let Some(configs) = self.issued() else {
+        let Some(configs) = self.configs_from_files() else {
             return Vec::new();
         };
         configs
@@ -210,7 +216,7 @@ impl PeerTls {
     }
 
     /// Current configuration, if it comes from the operator's files.
-    fn issued(&self) -> Option<Arc<Configs>> {
+    fn configs_from_files(&self) -> Option<Arc<Configs>> {
         self.secrets()
             .is_none()
             .then(|| Arc::clone(&self.configs.lock()))
@@ -240,10 +246,13 @@ impl PeerTls {
         let configs = Arc::clone(&self.configs.lock());
         let mut unread = early;
         let accepting = configs.acceptor.accept_with(stream, |connection| {
-            while !unread.is_empty() && connection.read_tls(&mut unread).is_ok_and(|read| read > 0)
-            {
+            while !unread.is_empty() {
+                if let Ok(0) | Err(_) = connection.read_tls(&mut unread) {
+                    break;
+                }
             }
         });
+
         self.opened(accepting.await.map_err(explain)?.into(), configs.version)
     }
 
@@ -267,29 +276,46 @@ fn nameless() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
-fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, PeerTlsError> {
-    let (authorities, own, sources) = match credentials {
-        PeerCredentials::Secret(secrets) => {
-            let mut keys = secrets.keys(PURPOSE);
-            keys.extend(secrets.key_of_comment(PURPOSE));
-            let authorities: Vec<Authority> = keys.iter().map(Authority::derived).collect();
-            let order = CertificateOrder {
-                hosts: Vec::new(),
-                uris: vec![name.uri()],
-                lifetime: Lifetime::Unlimited,
-            };
-            let issued = authorities[0]
-                .issue(&order)
-                .expect("the URI of a process has only ASCII characters");
-            let own = Certificate::of(vec![issued.certificate()], issued.key())
-                .expect("it was just issued");
-            let authorities = authorities.iter().map(Authority::certificate).collect();
-            (
-                authorities,
-                own,
-                keys.iter().map(|key| key.to_vec()).collect(),
-            )
-        }
+/// Certificates that credentials give at one moment.
+struct LoadedCredentials {
+    authorities: Vec<CertificateDer<'static>>,
+    own: Certificate,
+    /// See [`Configs::sources`].
+    sources: Vec<Vec<u8>>,
+}
+
+/// Derives an authority from each secret. The first one issues the certificate of this process.
+fn derive_credentials(secrets: &ClusterSecrets, name: &PeerName) -> LoadedCredentials {
+    let mut keys = secrets.keys(PURPOSE);
+    if let Some(key) = secrets.key_of_comment(PURPOSE) {
+        keys.push(key);
+    }
+    let authorities: Vec<Authority> = keys.iter().map(Authority::derived).collect();
+
+    let order = CertificateOrder {
+        hosts: Vec::new(),
+        uris: vec![name.uri()],
+        lifetime: Lifetime::Unlimited,
+    };
+    let issued = authorities[0]
+        .issue(&order)
+        .expect("the URI of a process has only ASCII characters");
+    let own =
+        Certificate::of(vec![issued.certificate()], issued.key()).expect("it was just issued");
+
+    LoadedCredentials {
+        authorities: authorities.iter().map(Authority::certificate).collect(),
+        own,
+        sources: keys.iter().map(|key| key.to_vec()).collect(),
+    }
+}
+
+fn load_credentials(
+    credentials: &PeerCredentials,
+    name: &PeerName,
+) -> Result<LoadedCredentials, PeerTlsError> {
+    match credentials {
+        PeerCredentials::Secret(secrets) => Ok(derive_credentials(secrets, name)),
         PeerCredentials::Files {
             authorities,
             certificate,
@@ -297,15 +323,29 @@ fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, 
         } => {
             let own = Certificate::read(certificate, key)?;
             check_name(&own, name, certificate)?;
+
             let authorities = chain(authorities)?;
             let sources = authorities
                 .iter()
                 .chain(&own.certified.cert)
                 .map(|der| der.to_vec())
                 .collect();
-            (authorities, own, sources)
+            Ok(LoadedCredentials {
+                authorities,
+                own,
+                sources,
+            })
         }
-    };
+    }
+}
+
+fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, PeerTlsError> {
+    let LoadedCredentials {
+        authorities,
+        own,
+        sources,
+    } = load_credentials(credentials, name)?;
+
     let refused = |why: Error| PeerTlsError::Authorities {
         path: credentials.authorities(),
         why: why.to_string(),
@@ -314,6 +354,7 @@ fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, 
     if let PeerCredentials::Files { certificate, .. } = credentials {
         check_trust(&own, &trust, certificate)?;
     }
+
     let (connector, acceptor) = tls(&trust, &own).map_err(refused)?;
     Ok(Configs {
         connector,
@@ -346,6 +387,7 @@ fn check_name(own: &Certificate, wanted: &PeerName, path: &Path) -> Result<(), P
     if names.first() == Some(wanted) {
         return Ok(());
     }
+
     let found = names
         .first()
         .map_or_else(|| String::from("no process"), ToString::to_string);
@@ -362,15 +404,13 @@ fn check_trust(own: &Certificate, trust: &Trust, path: &Path) -> Result<(), Peer
         path: path.to_owned(),
         why,
     };
-    let [as_server, as_client] = trust
-        .check(&own.certified.cert, own.check_period(path)?)
-        .map(Result::err);
-    let Some((error, usage)) = as_server
-        .zip(Some("serverAuth"))
-        .or(as_client.zip(Some("clientAuth")))
-    else {
-        return Ok(());
+    let verdicts = trust.check(&own.certified.cert, own.check_period(path)?);
+    let (error, usage) = match (verdicts.as_server, verdicts.as_client) {
+        (Err(error), _) => (error, "serverAuth"),
+        (Ok(()), Err(error)) => (error, "clientAuth"),
+        (Ok(()), Ok(())) => return Ok(()),
     };
+
     Err(refused(match error {
         Error::InvalidCertificate(Untrusted::UnknownIssuer | Untrusted::BadSignature) => {
             String::from(
@@ -390,12 +430,11 @@ fn check_trust(own: &Certificate, trust: &Trust, path: &Path) -> Result<(), Peer
 }
 
 fn tls(trust: &Trust, own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), Error> {
-    let (provider, verifier, callers) = (
-        provider(),
-        Arc::clone(&trust.servers),
-        Arc::clone(&trust.callers),
-    );
+    let provider = provider();
+    let verifier = Arc::clone(&trust.servers);
+    let callers = Arc::clone(&trust.callers);
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
+
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -404,11 +443,13 @@ fn tls(trust: &Trust, own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), 
     client.enable_sni = false;
     // A resumed connection would not check the certificates again.
     client.resumption = Resumption::disabled();
+
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(callers)
         .with_cert_resolver(resolver);
     server.send_tls13_tickets = 0;
+
     Ok((
         TlsConnector::from(Arc::new(client)),
         TlsAcceptor::from(Arc::new(server)),
@@ -522,7 +563,8 @@ mod tests {
     #[tokio::test]
     async fn a_secret_is_replaced_while_all_processes_reach_each_other() {
         let [a, b] = [1, 2].map(|id| Process::new(PeerName::node(id), SECRETS[0]));
-        let (both, reversed) = (SECRETS.join("\n"), [SECRETS[1], SECRETS[0]].join("\n"));
+        let both = SECRETS.join("\n");
+        let reversed = [SECRETS[1], SECRETS[0]].join("\n");
         for secret in [&*both, &reversed, SECRETS[1]] {
             for changed in [&a, &b] {
                 changed.replace_secret(secret);
@@ -584,17 +626,16 @@ mod tests {
                 lifetime: Lifetime::Unlimited,
             };
             let issued = authority.issue(&order).unwrap();
-            let (certificate, key) = (
-                file("own.pem", issued.certificate_pem()),
-                file("own.key", issued.key_pem()),
-            );
+            let certificate = file("own.pem", issued.certificate_pem());
+            let key = file("own.key", issued.key_pem());
             PeerCredentials::Files {
                 authorities: authorities.clone(),
                 certificate,
                 key,
             }
         };
-        let (node, gateway) = (PeerName::node(1), PeerName::gateway("gw-1"));
+        let node = PeerName::node(1);
+        let gateway = PeerName::gateway("gw-1");
         let a = PeerTls::load(credentials(node.uri()), node.clone(), false).unwrap();
         let b = PeerTls::load(credentials(gateway.uri()), gateway.clone(), false).unwrap();
         assert_eq!(meet(&b, &a).await, Ok((gateway.clone(), node.clone())));

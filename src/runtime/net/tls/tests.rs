@@ -145,7 +145,8 @@ fn a_listener_keeps_a_valid_certificate_in_place_of_an_expired_one() {
             false,
         )
     };
-    let (first, second) = (pki.bundle("first", |_| {}), pki.bundle("second", |_| {}));
+    let first = pki.bundle("first", |_| {});
+    let second = pki.bundle("second", |_| {});
     let listener = load(&[&first, &second]).unwrap();
     let before = listener.facts();
     pki.bundle("first", expired);
@@ -176,9 +177,12 @@ fn a_listener_keeps_a_valid_certificate_in_place_of_an_expired_one() {
 #[test]
 fn a_process_refuses_its_own_certificate_if_others_would() {
     let pki = Pki::new();
-    let (authorities, own) = (pki.file("ca", pki.root.pem()), pki.bundle("own", |_| {}));
+    let authorities = pki.file("ca", pki.root.pem());
+    let own = pki.bundle("own", |_| {});
     let load = || {
-        let (authorities, certificate, key) = (authorities.clone(), own.clone(), own.clone());
+        let authorities = authorities.clone();
+        let certificate = own.clone();
+        let key = own.clone();
         PeerTls::load(
             PeerCredentials::Files {
                 authorities,

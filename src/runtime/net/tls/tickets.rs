@@ -65,9 +65,10 @@ impl SharedTickets {
     }
 
     fn seal(&self, session: &[u8], period: u32) -> Option<Vec<u8>> {
-        let (nonce, mut sealed): ([u8; NONCE_LEN], _) =
-            (*random::secret().first_chunk()?, session.to_vec());
+        let nonce: [u8; NONCE_LEN] = *random::secret().first_chunk()?;
         let key = self.keys(period).next()?;
+
+        let mut sealed = session.to_vec();
         key.seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::empty(),
@@ -80,20 +81,19 @@ impl SharedTickets {
     fn open(&self, ticket: &[u8], now: u32) -> Option<Vec<u8>> {
         let (period, rest) = ticket.split_first_chunk()?;
         let (nonce, sealed) = rest.split_first_chunk()?;
+
         // The clock of the issuer may be a little ahead.
         let valid = now.saturating_sub(LIFETIME_PERIODS)..=now + 1;
-        let period = Some(u32::from_be_bytes(*period)).filter(|period| valid.contains(period))?;
+        let period = u32::from_be_bytes(*period);
+        if !valid.contains(&period) {
+            return None;
+        }
+
         self.keys(period).find_map(|key| {
             let mut bytes = sealed.to_vec();
-            Some(
-                key.open_in_place(
-                    Nonce::assume_unique_for_key(*nonce),
-                    Aad::empty(),
-                    &mut bytes,
-                )
-                .ok()?
-                .to_vec(),
-            )
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            let session = key.open_in_place(nonce, Aad::empty(), &mut bytes).ok()?;
+            Some(session.to_vec())
         })
     }
 }

@@ -17,6 +17,12 @@ pub(super) struct Trust {
     pub(super) callers: Arc<dyn ClientCertVerifier>,
 }
 
+/// Results of the checks of one chain.
+pub(super) struct Verdicts {
+    pub(super) as_server: Result<(), Error>,
+    pub(super) as_client: Result<(), Error>,
+}
+
 impl Trust {
     pub(super) fn new(authorities: &[CertificateDer<'static>]) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
@@ -24,6 +30,7 @@ impl Trust {
             roots.add(authority.clone())?;
         }
         let roots = Arc::new(roots);
+
         // Hints would tell strangers the names of the authorities.
         let callers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider())
             .clear_root_hint_subjects()
@@ -35,20 +42,18 @@ impl Trust {
         })
     }
 
-    /// Verdicts on a chain at a time: as that of a server, and as that of a caller.
-    pub(super) fn check(
-        &self,
-        chain: &[CertificateDer<'static>],
-        at: UnixTime,
-    ) -> [Result<(), Error>; 2] {
+    /// Checks a chain at a time, for both directions of a stream.
+    pub(super) fn check(&self, chain: &[CertificateDer<'static>], at: UnixTime) -> Verdicts {
         let (first, rest) = chain.split_first().expect("a chain has a certificate");
         let as_server = self
             .servers
             .verify_server_cert(first, rest, &no_host(), &[], at);
-        [
-            as_server.map(drop),
-            self.callers.verify_client_cert(first, rest, at).map(drop),
-        ]
+        let as_client = self.callers.verify_client_cert(first, rest, at);
+
+        Verdicts {
+            as_server: as_server.map(drop),
+            as_client: as_client.map(drop),
+        }
     }
 }
 

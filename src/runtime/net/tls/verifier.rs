@@ -66,6 +66,7 @@ fn check_trusted(
                 .map(str::to_ascii_lowercase),
         );
     }
+
     if now.as_secs() > until_s {
         Err(CertificateError::Expired)
     } else if now.as_secs() < from_s {
@@ -96,22 +97,22 @@ impl ServerCertVerifier for ServerVerifier {
                 intermediates,
                 now,
                 self.algorithms.all,
-            )
-            .map(|()| parsed)
+            )?;
+            Ok(parsed)
         });
+
         match &self.rule {
             ServerRule::Unverified => {}
-            ServerRule::AnyHost => drop(issued?),
+            ServerRule::AnyHost => {
+                issued?;
+            }
             ServerRule::Host(trusted) => {
                 if let Err(error) =
                     issued.and_then(|parsed| rustls::client::verify_server_name(&parsed, server))
                 {
                     let own = trusted.iter().find(|trusted| *trusted == end_entity);
-                    check_trusted(
-                        own.and_then(|der| CertificateFacts::of(der)).ok_or(error)?,
-                        server,
-                        now,
-                    )?;
+                    let facts = own.and_then(|der| CertificateFacts::of(der)).ok_or(error)?;
+                    check_trusted(facts, server, now)?;
                 }
             }
         }

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::http::header::CONNECTION;
 
 use super::*;
-use crate::net::http::destinations::ResolveFn;
-use crate::net::http::tls::{Dialer, Tls};
+use crate::net::http::addresses::ResolveFn;
+use crate::net::http::dialer::Dialer;
+use crate::net::http::tls::Tls;
 use crate::net::http::{Authorities, Destinations};
 
 /// Server that counts its requests, and answers one per connection.
@@ -66,7 +67,7 @@ async fn a_request_goes_only_to_allowed_addresses() {
         )
     );
 
-    let encrypting = Client::encrypting(
+    let encrypting = Client::with_tls(
         Arc::new(Tls::trusting(authorities())),
         Dialer::Limited(elsewhere),
     );
@@ -113,11 +114,10 @@ async fn a_name_is_checked_again_at_every_connection() {
 
 #[tokio::test]
 async fn the_cluster_itself_gets_no_request_even_if_its_network_is_allowed() {
-    let ((here, count), (there, other)) = (counting().await, counting().await);
-    let (bound, listed) = (
-        vec![here.address.parse().unwrap()],
-        vec![there.address.clone()],
-    );
+    let (here, count) = counting().await;
+    let (there, other) = counting().await;
+    let bound = vec![here.address.parse().unwrap()];
+    let listed = vec![there.address.clone()];
     let rule = allowing("127.0.0.1")
         .except_cluster(bound, Arc::new(move || Box::pin(ready(listed.clone()))));
     let client = Client::to_callers(Arc::new(rule));

@@ -68,7 +68,7 @@ impl ActivityTracker {
     }
 
     /// Records that the next bytes belong to another request.
-    pub(super) fn rest(&self) {
+    pub(super) fn set_idle(&self) {
         *self.phase() = Phase::Idle(Instant::now());
     }
 
@@ -82,11 +82,13 @@ impl ActivityTracker {
                     Phase::Head(since) => (since + head, Some(ExceededTimeout::Head)),
                     Phase::Busy => (Instant::now() + idle, None),
                 };
+
                 // An early timer costs less than resetting the timer for every request.
                 if due < timer.deadline() {
                     timer.as_mut().reset(due);
                 }
                 ready!(timer.as_mut().poll(cx));
+
                 match late {
                     Some(late) if due <= Instant::now() => return Poll::Ready(late),
                     _ => timer.as_mut().reset(due),
@@ -106,7 +108,7 @@ impl ActivityTracker {
 /// Body of an answer. Dropping it makes the connection idle.
 pub(super) struct TrackedBody {
     pub(super) body: Body,
-    pub(super) pace: Arc<ActivityTracker>,
+    pub(super) activity: Arc<ActivityTracker>,
 }
 
 impl HttpBody for TrackedBody {
@@ -131,7 +133,7 @@ impl HttpBody for TrackedBody {
 
 impl Drop for TrackedBody {
     fn drop(&mut self) {
-        self.pace.rest();
+        self.activity.set_idle();
     }
 }
 
@@ -146,36 +148,37 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silence_and_a_slow_head_have_limits_of_their_own() {
-        let pace = ActivityTracker::new();
-        let exceeds = async |within| timeout(within, pace.exceeded(HEAD, IDLE)).await.ok();
+        let activity = ActivityTracker::new();
+        let exceeds = async |within| timeout(within, activity.exceeded(HEAD, IDLE)).await.ok();
         assert_eq!(exceeds(IDLE - HEAD).await, None);
-        pace.received();
+        activity.received();
         assert_eq!(exceeds(HEAD / 2).await, None);
-        pace.received();
+        activity.received();
         assert_eq!(
             exceeds(HEAD / 2).await,
             Some(ExceededTimeout::Head),
             "more bytes buy no time"
         );
-        pace.begin_request();
+        activity.begin_request();
         assert_eq!(exceeds(10 * IDLE).await, None);
-        pace.rest();
+        activity.set_idle();
         advance(IDLE / 2).await;
-        pace.sent();
+        activity.sent();
         assert_eq!(exceeds(IDLE - HEAD).await, None);
         assert_eq!(exceeds(HEAD).await, Some(ExceededTimeout::Idle));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_head_that_ends_a_long_silence_has_its_own_time() {
-        let (pace, began) = (ActivityTracker::new(), Instant::now());
+        let activity = ActivityTracker::new();
+        let began = Instant::now();
         let ((), late) = tokio::join!(
             biased;
             async {
                 tokio::time::sleep(IDLE / 2).await;
-                pace.received();
+                activity.received();
             },
-            pace.exceeded(HEAD, IDLE),
+            activity.exceeded(HEAD, IDLE),
         );
         assert_eq!(
             (late, began.elapsed()),
