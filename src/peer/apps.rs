@@ -13,38 +13,41 @@ use switchboard_wire::watch::AppChanges;
 /// All apps of the directory. Without a connection to the directory, the latest known apps stay.
 #[derive(Debug, Default)]
 pub struct AppReplica {
-    /// Apps according to the current watch, and the revision of `shown`.
-    incoming: Lock<(Apps, Revision)>,
+    incoming: Lock<IncomingApps>,
     shown: watch::Sender<Apps>,
     has_shown: AtomicBool,
     /// Revision at which each app began, if this process has seen that.
     starts: ReadMostly<BTreeMap<Arc<str>, Revision>>,
 }
 
+#[derive(Debug, Default)]
+struct IncomingApps {
+    /// Apps according to the current watch.
+    apps: Apps,
+    /// Revision of [`AppReplica::shown`].
+    shown_revision: Revision,
+}
+
 impl AppReplica {
     /// Applies a frame of a watch.
-    pub(crate) fn learn(
-        &self,
-        AppChanges {
-            anew,
-            more,
-            revision,
-            changes,
-        }: AppChanges,
-    ) {
-        let (apps, shown_revision) = &mut *self.incoming.lock();
-        if anew {
-            *apps = Apps::default();
+    pub(crate) fn learn(&self, frame: AppChanges) {
+        let mut incoming = self.incoming.lock();
+        if frame.anew {
+            incoming.apps = Apps::default();
         }
-        changes.into_iter().for_each(|change| apps.change(change));
-        if !more {
-            // The first apps that a process gets may be of any age.
-            if self.has_shown.swap(true, Ordering::Relaxed) {
-                self.note_starts(apps);
-            }
-            *shown_revision = revision;
-            self.shown.send_replace(apps.clone());
+        for change in frame.changes {
+            incoming.apps.change(change);
         }
+        if frame.more {
+            return;
+        }
+
+        // The first apps that a process gets may be of any age.
+        if self.has_shown.swap(true, Ordering::Relaxed) {
+            self.note_starts(&incoming.apps);
+        }
+        incoming.shown_revision = frame.revision;
+        self.shown.send_replace(incoming.apps.clone());
     }
 
     /// Records the start of the apps that are not among the shown ones.
@@ -53,12 +56,15 @@ impl AppReplica {
         let mut starts = self.starts.write();
         for change in apps.changes_since(&shown) {
             match change {
-                AppChange::Put(app)
-                    if shown
-                        .get(&app.id)
-                        .is_some_and(|former| app.continues(former)) => {}
-                AppChange::Put(app) => drop(starts.insert(Arc::clone(&app.id), app.version)),
-                AppChange::Removed(id) => drop(starts.remove(&id)),
+                AppChange::Put(app) => {
+                    let former = shown.get(&app.id);
+                    if !former.is_some_and(|former| app.continues(former)) {
+                        starts.insert(Arc::clone(&app.id), app.version);
+                    }
+                }
+                AppChange::Removed(id) => {
+                    starts.remove(&id);
+                }
             }
         }
     }
@@ -74,7 +80,7 @@ impl AppReplica {
 
     /// Whether the cluster has or had an app.
     pub fn is_in_use(&self) -> bool {
-        self.incoming.lock().1 > 0
+        self.incoming.lock().shown_revision > 0
     }
 
     /// Current apps. They are at least as new as the changes that the watch has delivered.

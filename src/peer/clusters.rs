@@ -32,25 +32,28 @@ impl FollowedCluster {
     /// above every revision that the old one can have reached. Its nodes do not know the old
     /// sessions, and their watches can't continue from old revisions. So sessions are opened anew
     /// and watches start with a snapshot, without further steps here.
-    pub(super) fn meet(
+    pub(super) fn check(
         &mut self,
         node: &str,
-        met: Option<ClusterMark>,
+        reported: Option<ClusterMark>,
     ) -> Result<(), ReplacedCluster> {
-        let Some(met) = met else { return Ok(()) };
+        let Some(reported) = reported else {
+            return Ok(());
+        };
+
         match &mut self.followed {
-            Some(followed) if followed.id == met.id => {
-                followed.revision = followed.revision.max(met.revision)
+            Some(followed) if followed.id == reported.id => {
+                followed.revision = followed.revision.max(reported.revision)
             }
-            Some(followed) if met.revision <= followed.revision => {
+            Some(followed) if reported.revision <= followed.revision => {
                 let replaced = ReplacedCluster {
-                    id: met.id,
+                    id: reported.id,
                     followed: followed.id,
                 };
-                if self.refused.replace(met.id) != Some(met.id) {
+                if self.refused.replace(reported.id) != Some(reported.id) {
                     tracing::error!(
                         node,
-                        cluster_id = format!("{:016x}", met.id),
+                        cluster_id = format!("{:016x}", reported.id),
                         followed = format!("{:016x}", followed.id),
                         revision = followed.revision,
                         "this directory node is ignored: its cluster was replaced, or the node started without its \
@@ -64,14 +67,14 @@ impl FollowedCluster {
                 if let Some(former) = followed {
                     tracing::warn!(
                         node,
-                        cluster_id = format!("{:016x}", met.id),
+                        cluster_id = format!("{:016x}", reported.id),
                         former = format!("{:016x}", former.id),
-                        revision = met.revision,
+                        revision = reported.revision,
                         "the directory is another cluster than before: it was restored. Gateways open new \
                          sessions and register their open sockets again"
                     );
                 }
-                *followed = Some(met);
+                *followed = Some(reported);
             }
         }
         Ok(())
@@ -86,24 +89,28 @@ mod tests {
     fn the_cluster_that_is_ahead_is_followed_and_none_that_was_left() {
         let mut clusters = FollowedCluster::default();
         let mark = |id, revision| Some(ClusterMark { id, revision });
-        assert_eq!(clusters.meet("a", None), Ok(()));
+        assert_eq!(clusters.check("a", None), Ok(()));
         assert_eq!(clusters.followed(), None);
-        assert_eq!(clusters.meet("a", mark(1, 500)), Ok(()));
+        assert_eq!(clusters.check("a", mark(1, 500)), Ok(()));
         assert_eq!(
-            clusters.meet("b", mark(1, 300)),
+            clusters.check("b", mark(1, 300)),
             Ok(()),
             "a node that is behind"
         );
         let base = (1 << 40) + 400;
-        assert_eq!(clusters.meet("a", mark(2, base)), Ok(()), "it was restored");
         assert_eq!(
-            clusters.meet("b", mark(1, 600)),
+            clusters.check("a", mark(2, base)),
+            Ok(()),
+            "it was restored"
+        );
+        assert_eq!(
+            clusters.check("b", mark(1, 600)),
             Err(ReplacedCluster { id: 1, followed: 2 })
         );
-        assert_eq!(clusters.meet("c", None), Ok(()));
+        assert_eq!(clusters.check("c", None), Ok(()));
         assert_eq!(clusters.followed(), Some(2));
         assert_eq!(
-            clusters.meet("a", mark(3, 7)),
+            clusters.check("a", mark(3, 7)),
             Err(ReplacedCluster { id: 3, followed: 2 }),
             "it begins from nothing"
         );

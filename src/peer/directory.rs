@@ -39,9 +39,12 @@ const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum time for which a membership change follows the leader.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(18);
 
-/// First and longest pause before a retry without a hint at a better node. A leadership transfer
-/// ends within a few of the first, an election within a few of the longest.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(40));
+/// First pause before a retry without a hint at a better node. A leadership transfer ends within a
+/// few of these.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(3);
+
+/// Longest such pause. An election ends within a few of these.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(40);
 
 /// Failure of a request that was not sent.
 const NOT_SENT: Failure = Failure::NotLeader { leader: None };
@@ -66,7 +69,7 @@ pub struct Directory {
     known: Arc<Mutex<NodePool>>,
     elected: Arc<LeaderTracker>,
     routes: Routes,
-    control: Arc<tokio::sync::Mutex<Option<ControlStream>>>,
+    control: Arc<tokio::sync::Mutex<Option<ControlLink>>>,
     /// Limit for requests while no leader answers, by [`Self::lane`].
     attempts: Arc<AttemptLimit<Failure>>,
     trouble: Arc<Trouble>,
@@ -79,8 +82,8 @@ pub struct Directory {
 
 /// Open control link, reused for the next request.
 #[derive(Debug)]
-struct ControlStream {
-    line: PersistentLink<Reply>,
+struct ControlLink {
+    link: PersistentLink<Reply>,
     /// Newest term with a known leader when the link was opened.
     term: u64,
 }
@@ -111,6 +114,7 @@ impl Directory {
             turn,
             clusters: FollowedCluster::default(),
         };
+
         Self {
             settings: Arc::new(settings),
             purpose: Purpose::Control,
@@ -194,7 +198,8 @@ impl Directory {
         let body = request.into();
         let deadline = Deadline::after(within);
         let mut may_have_applied = false;
-        let mut retry_pause = RETRY_PAUSE.0;
+        let mut retry_pause = RETRY_PAUSE_MIN;
+
         loop {
             let failure = match self.attempt(body.clone(), deadline).await {
                 // An earlier copy may have removed the key, at a revision that is not known.
@@ -205,6 +210,7 @@ impl Directory {
                 Err(failure) => failure,
             };
             may_have_applied |= failure == Failure::Unknown;
+
             let pause = match &failure {
                 Failure::Refused { .. } => return Err(failure),
                 // The failure lasts until an operator frees disk space, so the caller learns of it
@@ -216,10 +222,11 @@ impl Directory {
                 Failure::NotLeader { leader: Some(_) } => Duration::from_millis(1),
                 _ => {
                     let pause = random::jittered(retry_pause, 0.5);
-                    retry_pause = (retry_pause * 2).min(RETRY_PAUSE.1);
+                    retry_pause = (retry_pause * 2).min(RETRY_PAUSE_MAX);
                     pause
                 }
             };
+
             if deadline.left() <= pause {
                 // An earlier copy may still take effect, whatever the last answer said.
                 return Err(if may_have_applied {
@@ -267,20 +274,25 @@ impl Directory {
             .await
             .map_err(|_| NOT_SENT)?;
         let attempt = attempt.map_err(|HeldBack(failure)| failure.unwrap_or(NOT_SENT))?;
+
         let mut may_be_sent = false;
         let result = deadline
             .limit(self.exchange(request, &mut may_be_sent))
             .await;
-        let result = result.unwrap_or(Err(if may_be_sent {
+        let if_late = if may_be_sent {
             Failure::Unknown
         } else {
             NOT_SENT
-        }));
-        attempt.end(match &result {
+        };
+        let result = result.unwrap_or(Err(if_late));
+
+        // Callers that the limit holds back get this failure, and have sent nothing themselves.
+        let shared_failure = match &result {
             Err(failure @ (Failure::NotLeader { .. } | Failure::NoQuorum)) => Some(failure.clone()),
             Err(Failure::Unknown | Failure::ShutOut { .. }) => Some(NOT_SENT),
             _ => None,
-        });
+        };
+        attempt.end(shared_failure);
         result
     }
 
@@ -311,19 +323,21 @@ impl Directory {
                     why: format!("{why}; upgrade all directory nodes first"),
                 });
             }
+
             *may_be_sent = true;
             let request = request.sent(control.version());
             let sent = control.send(|id| RequestFrame { id, request }).await;
             (control, term, sent)
         };
+
         let answered = tokio::select! {
             answered = control.answer(sent, self.answer_timeout) => answered,
-            () = self.elected.instead_of(control.address(), term) => Err(BrokenLink),
+            () = self.elected.until_replaced(control.address(), term) => Err(BrokenLink),
         };
         let result = match answered {
             Ok(Reply { response, term }) => response
                 .result
-                .map_err(|failure| self.elected.judge(failure, term)),
+                .map_err(|failure| self.elected.translate_refusal(failure, term)),
             Err(BrokenLink) => {
                 if !control.is_open() {
                     self.trouble.note(control.address(), Cause::Silent);
@@ -331,9 +345,11 @@ impl Directory {
                 Err(Failure::Unknown)
             }
         };
+
         match &result {
             Ok(Answer::Cluster(cluster)) => {
-                self.learn(cluster.members.iter().map(|m| m.peer.clone()).collect())
+                let peers = cluster.members.iter().map(|member| member.peer.clone());
+                self.learn(peers.collect());
             }
             // The node has become the leader a moment ago.
             Err(Failure::NotLeader {
@@ -348,14 +364,14 @@ impl Directory {
                     control.name()
                 );
                 self.trouble.note(address, Cause::Other(why));
-                self.turn_away(&control, None).await;
+                self.leave_node(&control, None).await;
             }
             Err(Failure::NotLeader { leader }) => {
-                self.turn_away(&control, leader.as_ref().map(|l| l.1.clone()))
-                    .await
+                self.leave_node(&control, leader.as_ref().map(|(_, peer)| peer.clone()))
+                    .await;
             }
             Err(Failure::NoQuorum | Failure::Unknown | Failure::ShutOut { .. }) => {
-                self.turn_away(&control, None).await
+                self.leave_node(&control, None).await
             }
             _ => {}
         }
@@ -364,20 +380,21 @@ impl Directory {
 
     /// Returns the control link, and the newest term with a known leader when it was opened.
     /// Opens a new link if there is none, if it broke, or if another node was elected since.
-    async fn open(&self, slot: &mut Option<ControlStream>) -> Result<(Arc<Control>, u64), Failure> {
-        if let Some(ControlStream { line, term }) = slot
-            && let Some(control) = line.calls()
+    async fn open(&self, slot: &mut Option<ControlLink>) -> Result<(Arc<Control>, u64), Failure> {
+        if let Some(ControlLink { link, term }) = slot
+            && let Some(control) = link.calls()
             && !self.elected.is_another(control.address(), *term)
         {
             return Ok((Arc::clone(control), *term));
         }
+
         *slot = None;
         let term = self.elected.term();
-        let kept = slot.insert(ControlStream {
-            line: self.connect().await?,
+        let kept = slot.insert(ControlLink {
+            link: self.connect().await?,
             term,
         });
-        kept.line
+        kept.link
             .calls()
             .map(|control| (Arc::clone(control), term))
             .ok_or(NOT_SENT)
@@ -401,26 +418,40 @@ impl Directory {
     ) -> std::io::Result<WatchStream> {
         let node = self.next_node();
         let hello = self.hello(Purpose::Watch(from));
+
         // Any node is suitable, so this one is skipped if there is no direct connection to it.
         let opened = WatchStream::open(
             node.clone(),
-            (&hello, asks_for_topics),
+            &hello,
+            asks_for_topics,
             Deadline::after(CONNECT_TIMEOUT),
             self.clone(),
         )
         .await;
-        let watch = opened.inspect_err(|error| self.trouble.note(&node, error.into()))?;
-        let met = self.meet(watch.node(), watch.cluster());
-        met.inspect(|()| self.trouble.reached(&node))
-            .map(|()| watch)
-            .map_err(std::io::Error::other)
+        let watch = match opened {
+            Ok(watch) => watch,
+            Err(error) => {
+                self.trouble.note(&node, Cause::from(&error));
+                return Err(error);
+            }
+        };
+
+        self.check_cluster(watch.node(), watch.cluster())
+            .map_err(std::io::Error::other)?;
+        self.trouble.reached(&node);
+        Ok(watch)
     }
 
     /// Checks the cluster of a node. The terms of a restored cluster begin again.
-    fn meet(&self, node: &str, cluster: Option<ClusterMark>) -> Result<(), ReplacedCluster> {
+    fn check_cluster(
+        &self,
+        node: &str,
+        cluster: Option<ClusterMark>,
+    ) -> Result<(), ReplacedCluster> {
         let clusters = &mut self.known().clusters;
         let former = clusters.followed();
-        clusters.meet(node, cluster)?;
+        clusters.check(node, cluster)?;
+
         if former.is_some() && former != clusters.followed() {
             self.elected.forget();
         }
@@ -441,23 +472,25 @@ impl Directory {
         let leader = self.known().leader.take();
         let address = leader.unwrap_or_else(|| self.next_node());
         let hello = self.hello(self.purpose.clone());
+
         match PersistentLink::open(&self.routes, &address, &hello, CONNECT_TIMEOUT).await {
-            Ok(line) if self.meet(&address, line.cluster()).is_ok() => {
+            Ok(link) if self.check_cluster(&address, link.cluster()).is_ok() => {
                 self.trouble.reached(&address);
-                return Ok(line);
+                return Ok(link);
             }
-            // `meet` has logged the reason.
+            // `check_cluster` has logged the reason.
             Ok(_) => self.trouble.note(&address, Cause::Replaced),
             Err(error) => self.trouble.note(&address, Cause::from(&error)),
         }
+
         // Nothing was sent, so nothing can have been applied. The next attempt uses another node.
         Err(NOT_SENT)
     }
 
     /// Closes the link to a node that does not lead, unless another caller has done so already.
-    async fn turn_away(&self, control: &Arc<Control>, leader: Option<String>) {
+    async fn leave_node(&self, control: &Arc<Control>, leader: Option<String>) {
         let mut slot = self.control.lock().await;
-        if slot.as_ref().is_some_and(|kept| kept.line.is(control)) {
+        if slot.as_ref().is_some_and(|kept| kept.link.is(control)) {
             let mut known = self.known();
             known.leader = leader.filter(|address| address != control.address());
             // Continues the rotation after this node, so that it is tried last.
@@ -474,17 +507,15 @@ impl Directory {
     fn next_node(&self) -> String {
         let mut known = self.known();
         let count = known.nodes.len().max(1);
-        let turns = (1..=count).map(|step| (known.turn + step) % count);
+        let mut turns = (1..=count).map(|step| (known.turn + step) % count);
         let works = |turn: &usize| {
             known
                 .nodes
                 .get(*turn)
                 .is_some_and(|node| !self.trouble.failed_lately(node))
         };
-        known.turn = turns
-            .clone()
-            .find(works)
-            .unwrap_or((known.turn + 1) % count);
+
+        known.turn = turns.find(works).unwrap_or((known.turn + 1) % count);
         known.nodes.get(known.turn).cloned().unwrap_or_default()
     }
 
@@ -495,14 +526,11 @@ impl Directory {
         if members.is_empty() {
             return;
         }
-        members.extend(
-            self.settings
-                .nodes
-                .iter()
-                .filter(|given| !members.contains(given))
-                .cloned()
-                .collect::<Vec<_>>(),
-        );
+
+        let mut configured = self.settings.nodes.clone();
+        configured.retain(|address| !members.contains(address));
+        members.extend(configured);
+
         self.routes.learn(members.clone());
         self.known().nodes = members;
     }
@@ -641,7 +669,7 @@ mod tests {
         });
         for (id, term) in [(1, 300), (2, 1)] {
             directory
-                .meet(
+                .check_cluster(
                     "a",
                     Some(ClusterMark {
                         id,

@@ -55,28 +55,29 @@ impl LeaderTracker {
 
     /// Resolves when another node was elected after `term`, and the node at `address` had time for
     /// its last answers.
-    pub(super) async fn instead_of(&self, address: &str, term: u64) {
-        let mut told = self.0.subscribe();
+    pub(super) async fn until_replaced(&self, address: &str, term: u64) {
+        let mut reports = self.0.subscribe();
         let another = |leader: &Option<Leader>| {
             leader
                 .as_ref()
-                .is_some_and(|l| l.term > term && l.peer != address)
+                .is_some_and(|leader| leader.term > term && leader.peer != address)
         };
-        if told.wait_for(another).await.is_err() {
+        if reports.wait_for(another).await.is_err() {
             std::future::pending::<()>().await;
         }
+
         tokio::time::sleep(LAST_ANSWERS).await;
     }
 
     /// Translates a refusal for the caller. Refusals that only a leader can give do not count if
     /// another node leads in a later term.
-    pub(super) fn judge(&self, failure: Failure, term: Option<Term>) -> Failure {
-        let is_a_leaders = matches!(
+    pub(super) fn translate_refusal(&self, failure: Failure, term: Option<Term>) -> Failure {
+        let needs_leader = matches!(
             failure,
             Failure::NoSpace { .. } | Failure::Overloaded | Failure::Ignored { .. }
         );
         match term {
-            Some(Term(term)) if is_a_leaders && term < self.term() => {
+            Some(Term(term)) if needs_leader && term < self.term() => {
                 Failure::NotLeader { leader: None }
             }
             _ => failure,
@@ -108,7 +109,7 @@ mod tests {
                 && !elected.is_another("b", 3)
                 && elected.is_another("b", 2)
         );
-        let waiting = elected.instead_of("a", 3);
+        let waiting = elected.until_replaced("a", 3);
         tokio::pin!(waiting);
         assert!(futures_util::poll!(&mut waiting).is_pending());
         assert!(elected.learn(leader(4, "a")), "it was elected again");
@@ -128,7 +129,10 @@ mod tests {
             free_bytes: 0,
             reserve_bytes: 1,
         };
-        assert_eq!(elected.judge(no_space.clone(), Some(Term(1))), no_space);
+        assert_eq!(
+            elected.translate_refusal(no_space.clone(), Some(Term(1))),
+            no_space
+        );
         elected.learn(leader(3, "b"));
         for refusal in [
             no_space.clone(),
@@ -136,12 +140,15 @@ mod tests {
             Failure::Ignored { since: 4 },
         ] {
             assert_eq!(
-                elected.judge(refusal.clone(), Some(Term(2))),
+                elected.translate_refusal(refusal.clone(), Some(Term(2))),
                 Failure::NotLeader { leader: None }
             );
-            assert_eq!(elected.judge(refusal.clone(), Some(Term(3))), refusal);
             assert_eq!(
-                elected.judge(refusal.clone(), None),
+                elected.translate_refusal(refusal.clone(), Some(Term(3))),
+                refusal
+            );
+            assert_eq!(
+                elected.translate_refusal(refusal.clone(), None),
                 refusal,
                 "an older release does not tell its term"
             );
@@ -150,7 +157,7 @@ mod tests {
             why: "too long".to_owned(),
         };
         assert_eq!(
-            elected.judge(limit.clone(), Some(Term(2))),
+            elected.translate_refusal(limit.clone(), Some(Term(2))),
             limit,
             "that holds whoever leads"
         );

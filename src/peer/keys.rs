@@ -21,24 +21,18 @@ struct KnownKeys {
 
 impl KeyRing {
     /// Applies changes from a watch, or replaces all keys.
-    pub fn learn(
-        &self,
-        KeyChanges {
-            anew,
-            more,
-            changes,
-        }: KeyChanges,
-    ) {
+    pub fn learn(&self, frame: KeyChanges) {
         let mut known = self.0.write();
         let KnownKeys { keys, incomplete } = &mut *known;
-        if anew {
+        if frame.anew {
             *incomplete = Some(ApiKeys::default());
         }
+
         let changed = match incomplete {
             Some(incomplete) => incomplete,
             None => keys.get_or_insert_default(),
         };
-        for change in changes {
+        for change in frame.changes {
             match change {
                 KeyChange::Put(key) => changed.put(key),
                 KeyChange::Removed(name) => {
@@ -46,7 +40,10 @@ impl KeyRing {
                 }
             }
         }
-        if !more && let Some(complete) = incomplete.take() {
+
+        if !frame.more
+            && let Some(complete) = incomplete.take()
+        {
             *keys = Some(complete);
         }
     }

@@ -50,6 +50,7 @@ pub fn check(lease: Duration, election_max: Duration) -> Result<(), String> {
             LEASES.end()
         ));
     }
+
     let left = serve(lease).saturating_sub(renew_every(lease).mul_f64(1.0 + JITTER));
     let needed = election_max * 2 + FAIL_OVER_MARGIN;
     if left < needed {
@@ -71,10 +72,9 @@ pub fn check_election(election_max: Duration) -> Result<(), String> {
     if check(longest, election_max).is_ok() {
         return Ok(());
     }
-    let election = (longest
-        .mul_f64(left_share())
-        .saturating_sub(FAIL_OVER_MARGIN))
-        / 2;
+
+    let left = longest.mul_f64(left_share());
+    let election = left.saturating_sub(FAIL_OVER_MARGIN) / 2;
     Err(format!(
         "elections of up to {election_max:?} are longer than any lease outlasts, which is {longest:?} at most; use at most {:?}",
         Duration::from_secs(election.as_secs())

@@ -1,4 +1,4 @@
-//! Streams between the processes of a cluster, and the client of directory nodes on top of them.
+//! Links between the processes of a cluster, and the client of directory nodes on top of them.
 //!
 //! - [`links`]: routes to other processes, the start of a link, multiplexed requests
 //! - [`Directory`] finds and follows the leader, and sends requests to it

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, RwLock};
 
-use switchboard_directory::Revocation;
 use tokio::sync::Notify;
 
 use switchboard_wire::watch::Revocations;
@@ -38,14 +37,10 @@ impl RevokedTokens {
             std::mem::swap(current, former);
             former.extend(current.drain());
         }
+
         let mut fresh = Vec::new();
-        for (
-            user,
-            Revocation {
-                issued_before_ms, ..
-            },
-        ) in users
-        {
+        for (user, revocation) in users {
+            let issued_before_ms = revocation.issued_before_ms;
             let before = current
                 .remove(&user)
                 .or_else(|| former.remove(&user))
@@ -58,6 +53,7 @@ impl RevokedTokens {
             }
         }
         drop(known);
+
         if !fresh.is_empty() {
             self.fresh
                 .lock()
@@ -69,14 +65,14 @@ impl RevokedTokens {
 
     /// Ends the list of all revocations, and forgets those that it did not have.
     pub(crate) fn end_list(&self) {
-        let former = std::mem::take(
-            &mut self
-                .known
-                .write()
-                .expect("no code panics while holding this lock")
-                .former,
-        );
+        let mut known = self
+            .known
+            .write()
+            .expect("no code panics while holding this lock");
+        let former = std::mem::take(&mut known.former);
+
         // Freeing may take long, so the lock is released first.
+        drop(known);
         drop(former);
     }
 
@@ -112,6 +108,8 @@ impl RevokedTokens {
 
 #[cfg(test)]
 mod tests {
+    use switchboard_directory::Revocation;
+
     use super::*;
 
     fn revocations(anew: bool, users: &[(&str, u64)]) -> Revocations {

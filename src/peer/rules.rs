@@ -18,20 +18,16 @@ pub struct RuleReplica {
 
 impl RuleReplica {
     /// Applies a frame of a watch.
-    pub(crate) fn learn(
-        &self,
-        RuleChanges {
-            anew,
-            more,
-            changes,
-        }: RuleChanges,
-    ) {
+    pub(crate) fn learn(&self, frame: RuleChanges) {
         let mut rules = self.incoming.lock();
-        if anew {
+        if frame.anew {
             *rules = MessageRules::default();
         }
-        changes.into_iter().for_each(|change| rules.change(change));
-        if !more {
+        for change in frame.changes {
+            rules.change(change);
+        }
+
+        if !frame.more {
             self.shown.store(Arc::new(rules.clone()));
         }
     }

@@ -95,18 +95,23 @@ impl Trouble {
     /// that was tried answers.
     pub fn sentence(&self) -> Option<String> {
         let latest = self.latest();
-        let (mut answering, mut failing) = (Vec::new(), Vec::new());
+        let mut answering = Vec::new();
+        let mut failing = Vec::new();
         for (address, outcome) in &*latest {
             match &outcome.failure {
                 None => answering.push(address.as_str()),
                 Some(cause) => failing.push(format!("{address} ({cause})")),
             }
         }
-        let (answering, failing) = (answering.join(", "), failing.join(", "));
-        match (answering.is_empty(), failing.is_empty()) {
-            (_, true) => None,
-            (true, false) => Some(format!("no directory node can be reached: {failing}")),
-            (false, false) => Some(format!("{answering} can be reached, but not {failing}")),
+
+        let answering = answering.join(", ");
+        let failing = failing.join(", ");
+        if failing.is_empty() {
+            None
+        } else if answering.is_empty() {
+            Some(format!("no directory node can be reached: {failing}"))
+        } else {
+            Some(format!("{answering} can be reached, but not {failing}"))
         }
     }
 

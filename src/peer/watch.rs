@@ -73,10 +73,13 @@ impl Stamper {
     /// earlier release gets only stamps.
     pub fn try_request(&self, request: &WatchRequest) -> bool {
         match (&self.0, request) {
-            (Queue::Requests(to), _) => to
-                .try_reserve()
-                .map(|room| room.send(framed::encode(request)))
-                .is_ok(),
+            (Queue::Requests(to), _) => {
+                let Ok(slot) = to.try_reserve() else {
+                    return false;
+                };
+                slot.send(framed::encode(request));
+                true
+            }
             (Queue::Stamps(to), WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)) => {
                 to.try_send(framed::encode(&Stamp(*stamp))).is_ok()
             }
@@ -93,7 +96,11 @@ impl Stamper {
             Queue::Stamps(to) => to.reserve().await.is_ok(),
             Queue::Requests(to) => to.reserve().await.is_ok(),
         };
-        is_open.then_some(()).ok_or_else(framed::closed)
+        if is_open {
+            Ok(())
+        } else {
+            Err(framed::closed())
+        }
     }
 }
 
@@ -104,7 +111,7 @@ fn start_writer<T: Frame + 'static>(
 ) -> mpsc::Sender<Encoded<T>> {
     let (queue, mut waiting) = mpsc::channel(REQUESTS_MAX);
     tasks.spawn(async move {
-        // The reader notices a broken stream, too.
+        // The reader notices a broken link, too.
         let _ = framed::write_all(to, &mut waiting, WRITE_STALL).await;
     });
     queue
@@ -113,7 +120,8 @@ fn start_writer<T: Frame + 'static>(
 impl WatchStream {
     pub(super) async fn open(
         node: String,
-        (hello, asks_for_topics): (&Hello, bool),
+        hello: &Hello,
+        asks_for_topics: bool,
         deadline: Deadline,
         directory: Directory,
     ) -> io::Result<Self> {
@@ -124,7 +132,9 @@ impl WatchStream {
             .await?;
         // Nodes of every release send at least one frame every half second.
         dialed.reader.set_silence_max(LIVELY_SILENCE_MAX);
-        let (version, cluster) = (dialed.version, dialed.cluster);
+        let version = dialed.version;
+        let cluster = dialed.cluster;
+
         // A node of an earlier release would send its keys, revocations and apps however old.
         if let Purpose::Watch(WatchFrom::After(seen)) = hello.purpose
             && version < CONFIRMED_WATCHES
@@ -137,6 +147,7 @@ impl WatchStream {
         if version < KEYS {
             directory.keys().learn_of_earlier_release();
         }
+
         let mut tasks = JoinSet::new();
         let requests = Stamper(match version {
             WATCH_REQUESTS.. => Queue::Requests(start_writer(dialed.writer, &mut tasks)),
@@ -145,6 +156,7 @@ impl WatchStream {
         if version >= TOPIC_REQUESTS {
             requests.try_request(&WatchRequest::Begin { asks_for_topics });
         }
+
         let reader = dialed.reader;
         Ok(Self {
             reader,
@@ -184,9 +196,11 @@ impl WatchStream {
                     .await
                     .map(|EarlierWatchMessage(message)| message),
             };
-            let message =
-                read.inspect_err(|error| self.directory.trouble().note(&self.node, error.into()))?;
-            if let Some(frame) = self.take(message) {
+            if let Err(error) = &read {
+                self.directory.trouble().note(&self.node, error.into());
+            }
+
+            if let Some(frame) = self.take(read?) {
                 return Ok(frame);
             }
         }
@@ -217,11 +231,13 @@ impl WatchStream {
     /// Returns a frame for the watcher. Reports of leaders, revocations, keys, apps and rules go to
     /// the client instead.
     fn take(&mut self, message: WatchMessage) -> Option<WatchItem> {
+        // The first frame of another kind ends the list of all revocations.
         if let WatchMessage::Revocations(revocations) = &message {
             self.lists_revocations |= revocations.anew;
         } else if std::mem::take(&mut self.lists_revocations) {
             self.directory.revoked().end_list();
         }
+
         match message {
             WatchMessage::Directory(frame) => return Some(WatchItem::Frame(frame)),
             WatchMessage::Answer(answer) => return Some(WatchItem::Answer(answer)),
@@ -280,7 +296,8 @@ mod tests {
             .expect::<Hello>()
             .await
             .unwrap();
-        let (name, version) = ("node 1".to_owned(), CONFIRMED_WATCHES);
+        let name = "node 1".to_owned();
+        let version = CONFIRMED_WATCHES;
         let answer = HelloAnswer::Accepted {
             name,
             nonce: "n".into(),
@@ -319,9 +336,8 @@ mod tests {
             .limit(watch.next())
             .await;
         let error = ended.expect("the watch ends").unwrap_err();
-        assert!(
-            !error.to_string().contains("silent"),
-            "the heartbeats did not arrive: {error}"
-        );
+        // A timeout of TCP has an error number, and that of a silent node has none.
+        let was_silent = error.kind() == io::ErrorKind::TimedOut && error.raw_os_error().is_none();
+        assert!(!was_silent, "the heartbeats did not arrive: {error}");
     }
 }

@@ -127,22 +127,30 @@ pub enum IncomingLink {
 }
 
 /// Sends a hello on a new link, and reads the answer.
-pub(super) async fn greet_at(mut stream: Stream, hello: &Hello) -> io::Result<OutgoingLink> {
+pub(super) async fn send_hello(mut stream: Stream, hello: &Hello) -> io::Result<OutgoingLink> {
     if matches!(hello.purpose, Purpose::Watch(_)) {
         // The frames of a node may still arrive when the way to it is broken, but no stamp returns.
         stream.limit_unacknowledged(LIVELY_SILENCE_MAX);
     }
+
     let (read, mut writer) = stream.into_split();
     let mut start = PREAMBLE.to_vec();
     start.extend_from_slice(&framed::encode(hello));
     writer.write_all(&start).await?;
     writer.flush().await?;
+
     let mut reader = FrameReader::new(read, FRAME_BYTES_MAX);
-    let (name, nonce, version, cluster) = taken_up(reader.expect().await?)?;
+    let PeerDetails {
+        name,
+        nonce,
+        version,
+        cluster,
+    } = check_accepted(reader.expect().await?)?;
     reader.set_limit(frame_bytes_max(&hello.purpose, version));
     if version >= LIVELY {
         reader.set_silence_max(LIVELY_SILENCE_MAX);
     }
+
     Ok(OutgoingLink {
         reader,
         writer,
@@ -155,9 +163,15 @@ pub(super) async fn greet_at(mut stream: Stream, hello: &Hello) -> io::Result<Ou
 }
 
 /// Name, random id, version and cluster of the process that accepted a link.
-type PeerDetails = (String, Arc<str>, u8, Option<ClusterMark>);
+pub(super) struct PeerDetails {
+    name: String,
+    nonce: Arc<str>,
+    version: u8,
+    cluster: Option<ClusterMark>,
+}
 
-pub(super) fn taken_up(answer: HelloAnswer) -> io::Result<PeerDetails> {
+/// Checks that the other side has accepted the hello, in a version that this process speaks.
+pub(super) fn check_accepted(answer: HelloAnswer) -> io::Result<PeerDetails> {
     let refused = |why| Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     match answer {
         HelloAnswer::Accepted {
@@ -166,7 +180,12 @@ pub(super) fn taken_up(answer: HelloAnswer) -> io::Result<PeerDetails> {
             version,
             cluster,
         } => match common_version((version, version)) {
-            Some(_) => Ok((name, nonce, version, cluster)),
+            Some(_) => Ok(PeerDetails {
+                name,
+                nonce,
+                version,
+                cluster,
+            }),
             None => refused(format!(
                 "{name} wants to speak version {version} of the protocol, this process {SPEAKS:?}"
             )),
@@ -214,6 +233,7 @@ async fn greet_in_time(
         Some(tls) if !tls.accepts_plain() => return refuse_plain(stream, me, preamble).await,
         _ => None,
     };
+
     if preamble == RAFT_PREAMBLE {
         return match caller {
             Some(PeerName {
@@ -226,6 +246,7 @@ async fn greet_in_time(
     if preamble == HTTP_PREAMBLE && caller.is_some() {
         return Ok(IncomingLink::Http(stream));
     }
+
     let (read, mut writer) = stream.into_split();
     if preamble[..4] == PREAMBLE[..4] && preamble != PREAMBLE {
         let why = format!(
@@ -238,6 +259,7 @@ async fn greet_in_time(
         let why = format!("the caller speaks another protocol: it began with {preamble:02x?}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
+
     let mut reader = FrameReader::new(read, HELLO_BYTES_MAX);
     let hello: Hello = reader.expect().await?;
     if hello.cluster != me.cluster {
@@ -247,9 +269,8 @@ async fn greet_in_time(
         );
         return refuse(&mut writer, &hello.from, why).await;
     }
-    if let Some(caller) = caller
-        .as_ref()
-        .filter(|caller| caller.to_string() != hello.from)
+    if let Some(caller) = &caller
+        && caller.to_string() != hello.from
     {
         let why = format!(
             "the certificate is that of {caller}, and the caller says that it is {}",
@@ -262,13 +283,10 @@ async fn greet_in_time(
             "{} speaks versions {SPEAKS:?} of the protocol, the caller {:?}",
             me.name, hello.speaks
         );
-        return refuse(
-            &mut writer,
-            &hello.from,
-            format!("{why}; upgrade the older process"),
-        )
-        .await;
+        let why = format!("{why}; upgrade the older process");
+        return refuse(&mut writer, &hello.from, why).await;
     };
+
     let answer = HelloAnswer::Accepted {
         name: me.name.clone(),
         nonce: Arc::clone(&me.nonce),
@@ -276,6 +294,7 @@ async fn greet_in_time(
         cluster,
     };
     framed::write(&mut writer, &answer).await?;
+
     reader.set_limit(frame_bytes_max(&hello.purpose, version));
     Ok(IncomingLink::Peer {
         hello,
@@ -305,6 +324,7 @@ async fn refuse_plain(
     if preamble != PREAMBLE {
         return Err(denied("the caller speaks no TLS"));
     }
+
     let (_read, mut writer) = stream.into_split();
     let why = format!(
         "{} accepts only encrypted streams; give all processes the same --cluster-secret-file",
@@ -326,6 +346,7 @@ pub(super) fn check_peer(peer: Option<&PeerName>, purpose: &Purpose, name: &str)
             "it says that it is {name}, and has the certificate of {peer}"
         )));
     }
+
     match purpose {
         Purpose::Control | Purpose::Leases | Purpose::Watch(_) | Purpose::Relay { .. }
             if peer.role != PeerRole::Node =>

@@ -48,25 +48,36 @@ struct Name {
     is_failing: bool,
 }
 
+/// Lookup of a name, and the addresses to use if it fails.
+struct PendingLookup {
+    lookup: Lookup,
+    began: Instant,
+    last: Option<Addresses>,
+}
+
 impl Names {
     /// Connects to `address` (`host:port`), within [`CONNECT_TIMEOUT`].
     pub(super) async fn connect(&self, address: &str) -> io::Result<Stream> {
         if !has_host_name(address) {
             return net::connect(address).await;
         }
+
         let deadline = Deadline::after(CONNECT_TIMEOUT);
-        let (lookup, began, last) = self.look_up(address);
+        let PendingLookup {
+            lookup,
+            began,
+            last,
+        } = self.look_up(address);
         let wait = if last.is_some() {
             Deadline::since(began, LOOKUP_WAIT)
         } else {
             deadline
         };
         let found = wait.limit(lookup).await;
-        self.0
-            .lock()
-            .get_mut(address)
-            .into_iter()
-            .for_each(|name| name.settle(address));
+        if let Some(name) = self.0.lock().get_mut(address) {
+            name.settle(address);
+        }
+
         let why = match found {
             Ok(Ok(addresses)) => return deadline.limit(connect_any(&addresses)).await?,
             Ok(Err(error)) => error.to_string(),
@@ -75,6 +86,7 @@ impl Names {
         let Some(last) = last else {
             return Err(io::Error::other(why));
         };
+
         let connected = deadline
             .limit(connect_any(&last))
             .await
@@ -95,6 +107,7 @@ impl Names {
             name.settle(address);
             name.began.elapsed() < FORGOTTEN_AFTER
         });
+
         let running = names.values().filter(|name| name.running.is_some()).count();
         let mut due: Vec<(Option<Instant>, &String)> = addresses
             .iter()
@@ -103,15 +116,16 @@ impl Names {
             .filter(|(began, _)| began.is_none_or(|began| began.elapsed() >= REFRESH_AFTER))
             .collect();
         drop(names);
+
         due.sort_by_key(|(began, _)| *began);
         for (_, address) in due.into_iter().take(REFRESHES_MAX.saturating_sub(running)) {
             // The first poll hands the lookup to a thread.
-            let _ = self.look_up(address).0.now_or_never();
+            let _ = self.look_up(address).lookup.now_or_never();
         }
     }
 
     /// Running lookup of a name, or a new one, with its start and the last addresses.
-    fn look_up(&self, address: &str) -> (Lookup, Instant, Option<Addresses>) {
+    fn look_up(&self, address: &str) -> PendingLookup {
         let mut names = self.0.lock();
         let unknown = || Name {
             last: None,
@@ -121,6 +135,7 @@ impl Names {
         };
         let name = names.entry(address.to_owned()).or_insert_with(unknown);
         name.settle(address);
+
         let lookup = name.running.get_or_insert_with(|| {
             name.began = Instant::now();
             net::resolve(address.to_owned())
@@ -128,7 +143,11 @@ impl Names {
                 .boxed()
                 .shared()
         });
-        (lookup.clone(), name.began, name.last.clone())
+        PendingLookup {
+            lookup: lookup.clone(),
+            began: name.began,
+            last: name.last.clone(),
+        }
     }
 }
 
@@ -138,6 +157,7 @@ impl Name {
         let Some(found) = self.running.clone().and_then(FutureExt::now_or_never) else {
             return;
         };
+
         self.running = None;
         let was_failing = std::mem::replace(&mut self.is_failing, found.is_err());
         match (found, &self.last) {

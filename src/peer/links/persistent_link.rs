@@ -13,8 +13,8 @@ use super::{RequestLink, Routes, TaggedAnswer};
 use switchboard_wire::peer::{ClusterMark, Hello};
 
 /// First and longest pause between attempts to open a replacement, before jitter. It doubles.
-const LOOK_FIRST: Duration = Duration::from_millis(250);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Persistent link for requests to one process. A relayed link is replaced by a direct one when
 /// the direct route works again, and every link after a change of this process's credentials.
@@ -56,14 +56,15 @@ impl<A: TaggedAnswer> PersistentLink<A> {
         };
         let credentials = target.credentials();
         let calls = Arc::new(target.connect().await?);
-        let mut stream = Self {
+
+        let mut link = Self {
             calls,
             target,
             credentials,
             replacement: JoinSet::new(),
         };
-        stream.look_for_direct_route();
-        Ok(stream)
+        link.look_for_direct_route();
+        Ok(link)
     }
 
     fn look_for_direct_route(&mut self) {
@@ -73,7 +74,7 @@ impl<A: TaggedAnswer> PersistentLink<A> {
                 ..self.target.clone()
             };
             self.replacement
-                .spawn(direct.keep_connecting(self.calls.name().to_owned(), LOOK_FIRST));
+                .spawn(direct.keep_connecting(self.calls.name().to_owned(), RETRY_PAUSE_MIN));
         }
     }
 
@@ -108,14 +109,16 @@ impl<A: TaggedAnswer> PersistentLink<A> {
     /// that no request overtakes another.
     pub fn calls(&mut self) -> Option<&Arc<RequestLink<A>>> {
         let credentials = self.target.credentials();
-        if std::mem::replace(&mut self.credentials, credentials) != credentials {
+        if self.credentials != credentials {
+            self.credentials = credentials;
+            // Dropping the set ends an attempt with the former credentials.
             self.replacement = JoinSet::new();
-            self.replacement.spawn(
-                self.target
-                    .clone()
-                    .keep_connecting(self.calls.name().to_owned(), Duration::ZERO),
-            );
+
+            let name = self.calls.name().to_owned();
+            self.replacement
+                .spawn(self.target.clone().keep_connecting(name, Duration::ZERO));
         }
+
         if !self.replacement.is_empty()
             && self.calls.is_idle()
             && let Some(Ok(next)) = self.replacement.try_join_next()
@@ -123,6 +126,7 @@ impl<A: TaggedAnswer> PersistentLink<A> {
             self.calls = Arc::new(next);
             self.look_for_direct_route();
         }
+
         self.calls.is_open().then_some(&self.calls)
     }
 }
@@ -156,7 +160,7 @@ impl Target {
             {
                 return calls;
             }
-            pause = (pause * 2).clamp(LOOK_FIRST, LOOK_EVERY);
+            pause = (pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         }
     }
 }

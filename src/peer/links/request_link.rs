@@ -194,10 +194,8 @@ impl<A: TaggedAnswer> RequestLink<A> {
         hello: &Hello,
         deadline: Deadline,
     ) -> io::Result<Self> {
-        Ok(Self::over(
-            routes.dial(address, hello, deadline).await?,
-            address,
-        ))
+        let dialed = routes.dial(address, hello, deadline).await?;
+        Ok(Self::over(dialed, address))
     }
 
     /// Sends requests over a link to `address` that the other side has accepted.
@@ -210,18 +208,19 @@ impl<A: TaggedAnswer> RequestLink<A> {
             broken: AtomicBool::new(false),
             farewell: OnceLock::new(),
         });
+
         let mut tasks = JoinSet::new();
         let writing = tasks.spawn(write(dialed.writer, writes, Arc::clone(&shared)));
         tasks.spawn(read(dialed.reader, Arc::clone(&shared), writing));
-        let (cluster, version, relayed) = (dialed.cluster, dialed.version, dialed.relayed);
+
         Self {
             shared,
             queue,
             address: address.to_owned(),
             name: dialed.name,
-            cluster,
-            version,
-            relayed,
+            cluster: dialed.cluster,
+            version: dialed.version,
+            relayed: dialed.relayed,
             _tasks: tasks,
         }
     }
@@ -277,19 +276,22 @@ impl<A: TaggedAnswer> RequestLink<A> {
         body: impl FnOnce(u64) -> Q,
     ) -> PendingRequest<A> {
         // A caller that gives up this wait leaves nothing behind.
-        let place = self.queue.reserve().await;
+        let slot = self.queue.reserve().await;
+
         let id = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        let (tell, answer) = oneshot::channel();
-        self.shared.shard(id).lock().insert(id, tell);
+        let (sender, answer) = oneshot::channel();
+        self.shared.shard(id).lock().insert(id, sender);
         let received_before = self.shared.received.load(Ordering::Acquire);
-        if place
-            .map(|place| place.send(framed::encode(&body(id).into())))
-            .is_err()
-            || !self.is_open()
-        {
-            // The reader may have cleared the table before this request entered it.
-            self.shared.give_up();
+
+        let is_queued = slot.is_ok();
+        if let Ok(slot) = slot {
+            slot.send(framed::encode(&body(id).into()));
         }
+        if !is_queued || !self.is_open() {
+            // The reader may have cleared the table before this request entered it.
+            self.shared.mark_broken();
+        }
+
         PendingRequest {
             answer,
             received_before,
@@ -329,7 +331,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
 
         self.shared.shard(id).lock().remove(&id);
         if self.shared.received.load(Ordering::Acquire) == received_before {
-            self.shared.give_up();
+            self.shared.mark_broken();
         }
         Err(BrokenLink)
     }
@@ -358,9 +360,11 @@ impl<A: TaggedAnswer> LinkState<A> {
     }
 
     /// Marks the link as broken. Dropping the senders ends the wait of all callers.
-    fn give_up(&self) {
+    fn mark_broken(&self) {
         self.broken.store(true, Ordering::Release);
-        self.waiting.iter().for_each(|shard| shard.lock().clear());
+        for shard in &self.waiting {
+            shard.lock().clear();
+        }
     }
 
     fn shard(&self, id: u64) -> &Lock<Waiting<A>> {
@@ -376,7 +380,7 @@ async fn write<Q, A: TaggedAnswer>(
     if let Err(error) = framed::write_all(to, &mut queue, WRITE_STALL).await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
-    shared.give_up();
+    shared.mark_broken();
 }
 
 async fn read<A: TaggedAnswer>(
@@ -403,5 +407,6 @@ async fn read<A: TaggedAnswer>(
             }
         }
     }
-    shared.give_up();
+
+    shared.mark_broken();
 }

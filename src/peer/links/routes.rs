@@ -1,7 +1,7 @@
 //! Routes to other processes of the cluster: directly, or relayed by a directory node.
 //!
 //! Networks fail in parts: a gateway may lose the leader and reach all others. As long as one
-//! directory node reaches both sides, it relays the link (`node/streams/relay`). Relays copy
+//! directory node reaches both sides, it relays the link (`node/links/relay`). Relays copy
 //! bytes, so a relayed link has the same order, deadlines and heartbeats as a direct one, and no
 //! request is repeated on the way. An encrypted link is encrypted between its two ends: relays
 //! can't read it.
@@ -21,7 +21,7 @@ use switchboard_runtime::random;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::greeting::{HTTP_PREAMBLE, OutgoingLink, check_peer, greet_at, taken_up};
+use super::greeting::{HTTP_PREAMBLE, OutgoingLink, check_accepted, check_peer, send_hello};
 use super::names::Names;
 use switchboard_wire::peer::{Hello, HelloAnswer, Purpose};
 
@@ -35,7 +35,7 @@ const HOPS_MAX: u8 = 2;
 
 /// Time without attempts by relay, after no relay has reached a process. In most cases that process
 /// has ended.
-const HOPELESS_FOR: Duration = Duration::from_secs(1);
+const UNREACHABLE_FOR: Duration = Duration::from_secs(1);
 
 /// Time for which a process counts as one without TLS. An upgraded process speaks TLS from then on.
 const PLAIN_FOR: Duration = Duration::from_secs(10);
@@ -70,13 +70,13 @@ struct RouteTable {
     /// Peer addresses of the directory nodes.
     nodes: Vec<String>,
     /// Results for processes that were not reached directly, by address.
-    notes: HashMap<String, Note>,
+    notes: HashMap<String, Reachability>,
     /// Processes without TLS, by address, with the time of the failed handshake.
     plain: HashMap<String, Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Note {
+enum Reachability {
     Relayed,
     Unreachable(Instant),
 }
@@ -233,6 +233,7 @@ impl Routes {
         if peer != PeerName::node(node) {
             return Err(io::Error::other(format!("{peer} answers at {address}")));
         }
+
         stream.write_all(&HTTP_PREAMBLE).await?;
         stream.flush().await?;
         Ok(stream)
@@ -254,6 +255,7 @@ impl Routes {
         else {
             return Ok(routed);
         };
+
         match tls.connect(routed.stream).await {
             Ok((stream, peer)) => Ok(RoutedLink {
                 stream,
@@ -312,21 +314,28 @@ impl Routes {
     ) -> io::Result<RoutedLink> {
         let (mut relays, head_start) = self.relays_to(address, hops);
         let tries_relays = !relays.is_empty();
-        let direct: BoxFuture<'_, Attempt> =
-            self.direct(address).map(|ended| (ended, true)).boxed();
+        let direct: BoxFuture<'_, Attempt> = self
+            .direct(address)
+            .map(|result| Attempt {
+                result,
+                directly: true,
+            })
+            .boxed();
         let mut attempts = FuturesUnordered::from_iter([direct]);
         let mut next = Instant::now() + head_start;
         let mut why: Option<io::Error> = None;
+
         let first = deadline.limit(async {
             loop {
                 tokio::select! {
-                    Some((ended, directly)) = attempts.next() => match ended {
+                    Some(Attempt { result, directly }) = attempts.next() => match result {
                         Ok(connected) => return Some(connected),
                         Err(error) => {
                             tracing::debug!(%address, directly, %error, "a process is not reached this way");
                             // The machine refuses the direct connection because the process has
                             // ended. Other nodes would get the same answer.
-                            if hops < HOPS_MAX && directly && error.kind() == io::ErrorKind::ConnectionRefused {
+                            let is_refused = error.kind() == io::ErrorKind::ConnectionRefused;
+                            if hops < HOPS_MAX && directly && is_refused {
                                 relays.clear();
                             }
                             // An error of a relay says nothing about the target.
@@ -338,7 +347,10 @@ impl Routes {
                     },
                     () = sleep_until(next), if !relays.is_empty() => {
                         let relay = relays.pop().expect("it was just seen");
-                        attempts.push(self.through(relay, address, hops - 1, deadline).map(|ended| (ended, false)).boxed());
+                        let relayed = self
+                            .through(relay, address, hops - 1, deadline)
+                            .map(|result| Attempt { result, directly: false });
+                        attempts.push(relayed.boxed());
                         next = Instant::now() + HEAD_START;
                     }
                     else => return None,
@@ -348,6 +360,7 @@ impl Routes {
         let connected = first.await;
         drop(attempts);
         let mut connected = connected.ok().flatten();
+
         // The process may have started since the direct attempt. A relayed link would break when
         // its relay is the next one to restart.
         if connected.is_some()
@@ -362,6 +375,7 @@ impl Routes {
                 relayed: false,
             });
         }
+
         // A failure of the direct route alone must not prolong the time without relays.
         if tries_relays || connected.is_some() {
             self.note(address, connected.as_ref());
@@ -397,11 +411,13 @@ impl Routes {
             purpose,
             ..Hello::clone(&self.caller)
         };
+
         let connected = self.encrypted(&relay, Way::Direct, deadline).await?;
         let OutgoingLink {
             mut reader, writer, ..
         } = greet(connected, &hello).await?;
-        taken_up(reader.expect::<HelloAnswer>().await?)?;
+        check_accepted(reader.expect::<HelloAnswer>().await?)?;
+
         let (read, early) = reader.into_parts();
         if !early.is_empty() {
             return Err(io::Error::new(
@@ -420,9 +436,12 @@ impl Routes {
     fn relays_to(&self, address: &str, hops: u8) -> (Vec<String>, Duration) {
         let known = self.known();
         let note = known.notes.get(address);
-        if hops == 0 || matches!(note, Some(Note::Unreachable(at)) if at.elapsed() < HOPELESS_FOR) {
+        if hops == 0
+            || matches!(note, Some(Reachability::Unreachable(at)) if at.elapsed() < UNREACHABLE_FOR)
+        {
             return (Vec::new(), Duration::ZERO);
         }
+
         let mut relays: Vec<String> = known
             .nodes
             .iter()
@@ -430,7 +449,8 @@ impl Routes {
             .cloned()
             .collect();
         random::shuffle(&mut relays);
-        let head_start = if note == Some(&Note::Relayed) {
+
+        let head_start = if note == Some(&Reachability::Relayed) {
             Duration::ZERO
         } else {
             HEAD_START
@@ -441,9 +461,10 @@ impl Routes {
     fn note(&self, address: &str, connected: Option<&RoutedLink>) {
         let note = match connected {
             Some(RoutedLink { relayed: false, .. }) => None,
-            Some(RoutedLink { relayed: true, .. }) => Some(Note::Relayed),
-            None => Some(Note::Unreachable(Instant::now())),
+            Some(RoutedLink { relayed: true, .. }) => Some(Reachability::Relayed),
+            None => Some(Reachability::Unreachable(Instant::now())),
         };
+
         let mut known = self.known();
         let before = match note {
             Some(note) => {
@@ -455,11 +476,12 @@ impl Routes {
             None => known.notes.remove(address),
         };
         drop(known);
+
         match (note, before) {
-            (Some(Note::Relayed), before) if before != note => {
+            (Some(Reachability::Relayed), before) if before != note => {
                 tracing::warn!(%address, "a process can't be reached directly; a directory node passes the stream on");
             }
-            (None, Some(Note::Relayed)) => {
+            (None, Some(Reachability::Relayed)) => {
                 tracing::info!(%address, "a process is reached directly again")
             }
             _ => {}
@@ -506,7 +528,7 @@ async fn greet(connected: RoutedLink, hello: &Hello) -> io::Result<OutgoingLink>
         peer,
         relayed,
     } = connected;
-    let greeted = greet_at(stream, hello).await?;
+    let greeted = send_hello(stream, hello).await?;
     check_peer(peer.as_ref(), &hello.purpose, &greeted.name)?;
     Ok(OutgoingLink { relayed, ..greeted })
 }
@@ -521,4 +543,7 @@ fn is_closed(error: &io::Error) -> bool {
 }
 
 /// Result of an attempt, and whether it was the direct one.
-type Attempt = (io::Result<RoutedLink>, bool);
+struct Attempt {
+    result: io::Result<RoutedLink>,
+    directly: bool,
+}

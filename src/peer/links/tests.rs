@@ -156,7 +156,8 @@ async fn processes_reach_each_other_while_their_cluster_is_secured() {
 
 #[tokio::test]
 async fn a_gateway_neither_replicates_nor_answers_for_the_directory() {
-    let (gateway, node) = (PeerName::gateway("gw-1"), PeerName::node(2));
+    let gateway = PeerName::gateway("gw-1");
+    let node = PeerName::node(2);
     let mut other = Process::start(PeerName::node(1), Kind::Secure).await;
     for (name, preamble, heard) in [
         (
@@ -230,7 +231,8 @@ async fn relays_are_tried_again_however_often_the_direct_route_fails() {
     let address = unreachable.local_addr().unwrap().to_string();
     let routes = routes(PeerName::gateway("gw-1"), Kind::Plain);
     routes.learn(vec![relay.address.clone()]);
-    let (deadline, mut relayed) = (Deadline::after(Duration::from_secs(30)), 0);
+    let deadline = Deadline::after(Duration::from_secs(30));
+    let mut relayed = 0;
     let mut ticks = tokio::time::interval(Duration::from_millis(50));
     while relayed < 2 {
         assert!(
