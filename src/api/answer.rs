@@ -31,23 +31,33 @@ impl RevisionHeaders {
         }
     }
 
+    /// These headers for an answer that shows another revision.
+    pub(super) fn with_revision(self, revision: Revision) -> Self {
+        Self {
+            revision: Some(revision),
+            ..self
+        }
+    }
+
     /// Creates a JSON answer with these headers.
     pub(super) fn json(self, status: StatusCode, body: &impl Serialize) -> Response {
         let mut text = Vec::with_capacity(BODY_BYTES_USUAL);
         serde_json::to_writer(&mut text, body).expect("bodies of ours have a JSON form");
-        self.onto(encoded(status, text))
+        self.add_to(encoded(status, text))
     }
 
     /// Adds these headers to an answer.
-    pub(super) fn onto(self, mut response: Response) -> Response {
+    pub(super) fn add_to(self, mut response: Response) -> Response {
         if let Some(revision) = self.revision {
             response.headers_mut().insert(X_REVISION, revision.into());
         }
+
         if let Some(staleness) = self.staleness {
             // Rounded up, because an answer must never be older than stated.
             let ms = u64::try_from(staleness.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
             response.headers_mut().insert(X_STALENESS, ms.into());
         }
+
         response
     }
 }

@@ -22,11 +22,11 @@ type Series = BTreeMap<Arc<str>, BTreeMap<(&'static str, Label), u64>>;
 
 static BY_PROCESS: LazyLock<Lock<BTreeMap<Arc<str>, Series>>> = LazyLock::new(Lock::default);
 
-fn change(
+fn update(
     process: &Arc<str>,
     app: &Arc<str>,
     series: (&'static str, Label),
-    to: impl FnOnce(u64) -> u64,
+    new_value: impl FnOnce(u64) -> u64,
 ) {
     let mut all = BY_PROCESS.lock();
     let value = all
@@ -36,19 +36,18 @@ fn change(
         .or_default()
         .entry(series)
         .or_default();
-    *value = to(*value);
+    *value = new_value(*value);
 }
 
 /// Sets the number of connections.
 pub fn connections(process: &Arc<str>, app: &Arc<str>, count: u64) {
-    change(process, app, (CONNECTIONS, None), |_| count);
+    update(process, app, (CONNECTIONS, None), |_| count);
 }
 
 /// Counts accepted events of a service or client.
 pub fn events(process: &Arc<str>, app: &Arc<str>, source: &'static str, count: usize) {
-    change(process, app, (EVENTS, Some(("source", source))), |sum| {
-        sum + count as u64
-    });
+    let series = (EVENTS, Some(("source", source)));
+    update(process, app, series, |sum| sum + count as u64);
 }
 
 /// Counts events for webhooks.
@@ -58,12 +57,8 @@ pub(crate) fn webhook_events(
     result: &'static str,
     count: usize,
 ) {
-    change(
-        process,
-        app,
-        (WEBHOOK_EVENTS, Some(("result", result))),
-        |sum| sum + count as u64,
-    );
+    let series = (WEBHOOK_EVENTS, Some(("result", result)));
+    update(process, app, series, |sum| sum + count as u64);
 }
 
 /// Removes the series of the apps for which `stays` is false.
@@ -77,6 +72,7 @@ pub fn retain(process: &str, stays: impl Fn(&str) -> bool) {
 /// begin with their first event, so that thousands of idle apps cost no series.
 pub(crate) fn follow(process: &Arc<str>, apps: &Apps) {
     retain(process, |app| apps.get(app).is_some());
+
     for app in apps.iter().filter(|app| !app.webhooks.is_empty()) {
         for result in ["delivered", "failed", "dropped"] {
             webhook_events(process, &app.id, result, 0);
@@ -86,7 +82,9 @@ pub(crate) fn follow(process: &Arc<str>, apps: &Apps) {
 
 /// Series of all processes, in the text format of Prometheus. Ids of apps need no escaping.
 pub(crate) fn render() -> String {
-    let (all, mut text) = (BY_PROCESS.lock().clone(), String::new());
+    let all = BY_PROCESS.lock().clone();
+    let mut text = String::new();
+
     for name in [CONNECTIONS, EVENTS, WEBHOOK_EVENTS] {
         text.push_str(&metric_table::head(name));
         for (process, series) in &all {
@@ -106,5 +104,6 @@ pub(crate) fn render() -> String {
         }
         text.push('\n');
     }
+
     text
 }

@@ -78,6 +78,7 @@ impl AuditedRequest {
         if rule.action.is_empty() {
             return None;
         }
+
         let target = AuditTarget::default();
         if let Some(segment) = segment {
             target.set(segment.text());
@@ -86,6 +87,7 @@ impl AuditedRequest {
             target.set_app(&caller.tenant);
         }
         parts.extensions.insert(target.clone());
+
         let key = caller.and_then(Caller::key).map(|key| key_name(&key.name));
         Some(Self {
             record: AuditRecord {
@@ -100,7 +102,8 @@ impl AuditedRequest {
     pub(super) fn of_app(
         api: &Api,
         action: &str,
-        (app, name): (&str, &str),
+        app: &str,
+        name: &str,
         extensions: &Extensions,
     ) -> Self {
         let target = AuditTarget {
@@ -119,15 +122,16 @@ impl AuditedRequest {
         api: Api,
         answer: impl Future<Output = Response> + Send + 'static,
     ) -> Response {
-        let (answered, waits) = oneshot::channel();
-        let (backend, process) = (Arc::clone(&api.backend), Arc::clone(&api.process));
-        let (strangers, losses) = (
-            Arc::clone(&api.audit.strangers),
-            Arc::clone(&api.audit.losses),
-        );
+        let (answer_sender, answer_receiver) = oneshot::channel();
+        let backend = Arc::clone(&api.backend);
+        let process = Arc::clone(&api.process);
+        let strangers = Arc::clone(&api.audit.strangers);
+        let losses = Arc::clone(&api.audit.losses);
         let has_keys = api.limits.access.keys != KeyPolicy::Ignored;
+
         api.audit.requests.run(async move {
             let answer = answer.await;
+
             let Self { mut record, target } = self;
             record.status = answer.status().as_u16();
             record.target = target.name.get().cloned().unwrap_or_default();
@@ -135,6 +139,7 @@ impl AuditedRequest {
                 record.action = format!("{}{}{app}", record.action, AuditRecord::IN_APP).into();
             }
             let record = record.within_limits();
+
             // Strangers must not fill the log or the directory, and neither must a key that sends
             // too much. A request whose key has ended meanwhile may have taken effect.
             let is_stranger = match answer.status() {
@@ -147,10 +152,12 @@ impl AuditedRequest {
             if has_keys && !is_stranger {
                 store(&*backend, &process, record, &losses).await;
             }
+
             // The caller may have disconnected.
-            let _ = answered.send(answer);
+            let _ = answer_sender.send(answer);
         });
-        waits.await.unwrap_or_else(|_| {
+
+        answer_receiver.await.unwrap_or_else(|_| {
             let why =
                 "the request ended without an answer, because the process stops or has a defect";
             Error::new(ErrorCode::Unavailable, why).into_response()
@@ -163,6 +170,7 @@ fn record_of(api: &Api, action: &str, extensions: &Extensions) -> AuditRecord {
     let from = extensions
         .get::<ConnectInfo<SocketAddr>>()
         .map(|info| info.0.ip().to_canonical().to_string());
+
     AuditRecord {
         at_ms: clock::wall_ms(),
         key: None,
@@ -190,16 +198,13 @@ fn key_name(stored: &str) -> Arc<str> {
 /// Writes the log line. The field `object` is the target of the record, because log lines have a
 /// `target` of their own. Texts are fields of the type `str`, which every format escapes.
 fn log(record: &AuditRecord) {
-    let AuditRecord {
-        key,
-        from,
-        target,
-        status,
-        request_id,
-        ..
-    } = record;
+    let key = record.key.as_deref();
+    let from = &*record.from;
     let (action, app) = record.action_and_app();
-    let (key, from, object, request_id) = (key.as_deref(), &**from, &**target, &**request_id);
+    let object = &*record.target;
+    let status = record.status;
+    let request_id = &*record.request_id;
+
     tracing::info!(target: LOG, key, from, action, app, object, status, request_id, "request");
 }
 
@@ -219,6 +224,7 @@ async fn store(
         Ok(Err(failure)) => failure.to_string(),
         Err(_) => String::from("the directory did not answer in time"),
     };
+
     telemetry::audit_lost(process);
     if losses.is_due() {
         tracing::warn!(target: LOG, why, "the directory has not stored the last request; only this log has it");

@@ -155,11 +155,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Members of at least these presence channels, as new as [`Self::view`]. `None` if this
     /// process does not hold them, and no node answers.
     fn members<'a>(&'a self, _topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
-        Box::pin(ready(Some(
-            self.state()
-                .map(|state| state.members().clone())
-                .unwrap_or_default(),
-        )))
+        let members = self.state().map(|state| state.members().clone());
+        Box::pin(ready(Some(members.unwrap_or_default())))
     }
 
     /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`]. `None`

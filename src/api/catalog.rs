@@ -15,7 +15,7 @@ use crate::routes::{
     sessions, state, store_moves, sync, topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
-use crate::{Api, openapi, stream};
+use crate::{Api, openapi, session_stream};
 
 /// Groups in the order of the OpenAPI description.
 pub(crate) const GROUPS: &[Group] = &[
@@ -83,7 +83,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Sessions",
         description: "Sessions of custom gateways",
-        routes: &[sync::ROUTES, sessions::ROUTES, stream::ROUTES],
+        routes: &[sync::ROUTES, sessions::ROUTES, session_stream::ROUTES],
     },
     Group {
         name: "Process",

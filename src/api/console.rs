@@ -86,14 +86,17 @@ struct PageQuery {
 /// Routes of the console.
 pub(super) fn routes(backend: Arc<dyn Backend>) -> Router {
     let mut routes = Router::new().route("/", get(page)).with_state(backend);
+
     // Relative links of the page lead from these paths to other places.
     for (path, up) in [("/console", "./"), ("/console/", "../")] {
         routes = routes.route(path, get(move || async move { Redirect::permanent(up) }));
     }
+
     for (name, text) in FILES.into_iter().chain([CLIENT]) {
         let send = move |headers: HeaderMap| async move { file(name, text, &headers) };
         routes = routes.route(&format!("/console/{name}"), get(send));
     }
+
     routes.method_not_allowed_fallback(async |method: axum::http::Method, uri: Uri| {
         Error::no_method(&method, &uri)
     })
@@ -111,6 +114,7 @@ async fn page(
         .unwrap_or_default();
     let policy = HeaderValue::try_from(format!("{POLICY}{socket}"))
         .expect("a source has visible characters only");
+
     let mut response = file("index.html", PAGE, &headers);
     response
         .headers_mut()
@@ -122,9 +126,13 @@ async fn page(
 /// the author of a link nor a stranger can choose another address.
 fn socket_source(backend: &dyn Backend, url: &str) -> Option<String> {
     let sessions = backend.view().sessions().value;
-    sessions
+    let is_announced = sessions
         .iter()
-        .find(|(_, session, _)| session.addresses.url.as_deref() == Some(url))?;
+        .any(|(_, session, _)| session.addresses.url.as_deref() == Some(url));
+    if !is_announced {
+        return None;
+    }
+
     let uri: Uri = url.parse().ok()?;
     let scheme = uri
         .scheme()
@@ -147,11 +155,13 @@ fn file(name: &str, text: &'static str, request: &HeaderMap) -> Response {
         Some("svg") => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
+
     let tag = format!("\"{:x}\"", Sha256::digest(text));
     let is_known = request
         .get_all(header::IF_NONE_MATCH)
         .iter()
         .any(|known| known.as_bytes().ends_with(tag.as_bytes()));
+
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(kind)),
         (
@@ -176,8 +186,10 @@ fn file(name: &str, text: &'static str, request: &HeaderMap) -> Response {
             SAME_ORIGIN,
         ),
     ];
-    match is_known {
-        true => (StatusCode::NOT_MODIFIED, headers).into_response(),
-        false => (headers, text).into_response(),
+
+    if is_known {
+        (StatusCode::NOT_MODIFIED, headers).into_response()
+    } else {
+        (headers, text).into_response()
     }
 }

@@ -28,7 +28,9 @@ pub(super) struct AuditLog {
     pub(crate) name: Arc<str>,
     /// Requests end here even if their callers disconnect, because they may have taken effect.
     pub(crate) requests: TaskSet,
+    /// Limits the log lines about requests without a valid key, or above its rate.
     pub(crate) strangers: Arc<LogThrottle>,
+    /// Limits the log lines about records that the directory has not stored.
     pub(crate) losses: Arc<LogThrottle>,
 }
 
@@ -65,7 +67,7 @@ pub(crate) struct ApiState {
     /// Permits for open calls.
     pub(crate) calls: Arc<shares::Shares>,
     /// Permits for requests that wait for the leader.
-    pub(crate) asks: Arc<Semaphore>,
+    pub(crate) leader_requests: Arc<Semaphore>,
     /// Budget for large bodies.
     pub(crate) bodies: Arc<shares::Shares>,
     /// Budget for the long lists in bodies, as they are after parsing.
@@ -92,6 +94,7 @@ impl Api {
         let info = backend.info();
         let process = telemetry::process_name(&info.role, &info.id);
         telemetry::start_counters(&process);
+
         Self(Arc::new(ApiState {
             backend,
             watches: shares::Shares::within(
@@ -99,7 +102,7 @@ impl Api {
                 limits.listener.connections_max / 2,
             ),
             calls: shares::Shares::within(limits.calls_max(), limits.listener.connections_max / 3),
-            asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
+            leader_requests: Arc::new(Semaphore::new(limits.leader_requests_max)),
             bodies: shares::Shares::new(limits.bodies_bytes_max),
             lists: shares::Shares::new(limits.lists_bytes_max()),
             open_pushes: shares::Shares::new(limits.open_pushes_bytes_max()),
@@ -117,10 +120,15 @@ impl Api {
 
     /// Sends a request to the directory. Renewals of leases need no permit.
     pub(crate) async fn ask(&self, request: DirectoryRequest) -> Result<Answer, Error> {
-        let _place = match request {
+        let _permit = match request {
             DirectoryRequest::Renew { .. } => None,
-            _ => Some(self.asks.try_acquire().map_err(|_| too_many_wait())?),
+            _ => Some(
+                self.leader_requests
+                    .try_acquire()
+                    .map_err(|_| too_many_wait())?,
+            ),
         };
+
         let is_change = matches!(request, DirectoryRequest::Change(_));
         let within = if is_change {
             self.limits.change_timeout
@@ -167,17 +175,17 @@ impl Api {
         else {
             return None;
         };
-        match Deadline::after(self.limits.read_timeout)
-            .limit(self.backend.ask(DirectoryRequest::Cluster))
-            .await
-        {
-            Ok(Ok(Answer::Cluster(cluster))) => cluster
-                .members
-                .into_iter()
-                .find(|m| m.id == *id)
-                .map(|m| m.api),
-            _ => None,
-        }
+
+        let asked = Deadline::after(self.limits.read_timeout)
+            .limit(self.backend.ask(DirectoryRequest::Cluster));
+        let Ok(Ok(Answer::Cluster(cluster))) = asked.await else {
+            return None;
+        };
+        let leader = cluster
+            .members
+            .into_iter()
+            .find(|member| member.id == *id)?;
+        Some(leader.api)
     }
 }
 
@@ -185,7 +193,7 @@ fn too_many_wait() -> Error {
     let why = "too many requests wait for the leader; nothing was done, try again";
     Error::new(ErrorCode::RateLimited, why)
         .applied(Applied::No)
-        .beyond("leader_requests_max")
+        .with_limit("leader_requests_max")
 }
 
 /// Error for an answer of the wrong type: the versions of the two processes are incompatible.

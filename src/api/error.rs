@@ -40,6 +40,7 @@ impl Error {
             error,
             more: Map::new(),
         });
+
         Self {
             status: status_of(code),
             body,
@@ -57,7 +58,7 @@ impl Error {
     }
 
     /// Sets the exceeded limit by the name of its setting.
-    pub(super) fn beyond(mut self, limit: &'static str) -> Self {
+    pub(super) fn with_limit(mut self, limit: &'static str) -> Self {
         self.limit = Some(limit);
         self
     }
@@ -66,8 +67,13 @@ impl Error {
         self.status
     }
 
-    pub(super) fn is_too_large(&self) -> bool {
-        self.status == StatusCode::PAYLOAD_TOO_LARGE
+    /// Attributes a body that is too large to the setting for pushes. Other errors stay the same.
+    pub(super) fn for_push_body(self) -> Self {
+        if self.status == StatusCode::PAYLOAD_TOO_LARGE {
+            self.with_limit("push_bytes_max")
+        } else {
+            self
+        }
     }
 
     /// Error for a method that a path does not have.
@@ -76,6 +82,13 @@ impl Error {
             ErrorCode::MethodNotAllowed,
             format!("{method} is not offered on {}", uri.path()),
         )
+    }
+
+    /// Error for a user or connection that is offline, which is exact at the revision `as_of`.
+    pub(super) fn offline(message: impl Into<String>, as_of: Revision) -> Self {
+        let mut error = Self::new(ErrorCode::Offline, message).with("as_of_revision", as_of);
+        error.revision = Some(as_of);
+        error
     }
 
     /// Replaces the default status of the error code.
@@ -139,7 +152,7 @@ impl Error {
     }
 
     /// Error for a failed read. It has no field `applied`.
-    pub(super) fn of_question(failure: &Failure) -> Self {
+    pub(super) fn of_read(failure: &Failure) -> Self {
         let mut error = Self::of_write(failure);
         error.body.error.applied = None;
         error
@@ -173,6 +186,7 @@ impl Error {
             OpRefused::VersionMismatch { .. } => ErrorCode::Fenced,
             OpRefused::Invalid(_) => ErrorCode::BadRequest,
         };
+
         let mut error = Self::new(code, refused.to_string()).into_body().error;
         match refused {
             OpRefused::Conflict { owner } => {
@@ -193,10 +207,9 @@ pub(super) fn shortened(message: String) -> String {
     if message.len() <= 2 * END_BYTES {
         return message;
     }
-    let (start, end) = (
-        message.floor_char_boundary(END_BYTES),
-        message.floor_char_boundary(message.len() - END_BYTES),
-    );
+
+    let start = message.floor_char_boundary(END_BYTES);
+    let end = message.floor_char_boundary(message.len() - END_BYTES);
     format!("{}…{}", &message[..start], &message[end..])
 }
 
@@ -249,10 +262,7 @@ impl From<PushRefused> for Error {
             PushRefused::Fenced { epoch } => {
                 Self::new(ErrorCode::Fenced, message).with("epoch", epoch)
             }
-            PushRefused::Unavailable(_) => {
-                Self::new(ErrorCode::Unavailable, message).applied(Applied::No)
-            }
-            PushRefused::Unreached { .. } => {
+            PushRefused::Unavailable(_) | PushRefused::Unreached { .. } => {
                 Self::new(ErrorCode::Unavailable, message).applied(Applied::No)
             }
             PushRefused::Busy { .. } => {
@@ -283,15 +293,6 @@ impl From<PushRefused> for Error {
     }
 }
 
-impl Error {
-    /// Error for a user or connection that is offline, which is exact at the revision `as_of`.
-    pub(super) fn offline(message: impl Into<String>, as_of: Revision) -> Self {
-        let mut error = Self::new(ErrorCode::Offline, message).with("as_of_revision", as_of);
-        error.revision = Some(as_of);
-        error
-    }
-}
-
 impl From<FreshnessError> for Error {
     fn from(stale: FreshnessError) -> Self {
         Self::new(ErrorCode::Unavailable, stale.to_string())
@@ -302,28 +303,27 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.body).expect("an error has a JSON form");
         let mut response = (self.status, [(header::CONTENT_TYPE, JSON)], body).into_response();
+
+        let headers = response.headers_mut();
         if matches!(
             self.body.error.code,
             ErrorCode::Unavailable | ErrorCode::RateLimited
         ) {
-            response
-                .headers_mut()
-                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if self.status == StatusCode::UNAUTHORIZED {
-            response
-                .headers_mut()
-                .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         if self.status == StatusCode::UNSUPPORTED_MEDIA_TYPE {
-            response.headers_mut().insert(
+            headers.insert(
                 header::ACCEPT_ENCODING,
                 HeaderValue::from_static("identity"),
             );
         }
         if let Some(revision) = self.revision {
-            response.headers_mut().insert(X_REVISION, revision.into());
+            headers.insert(X_REVISION, revision.into());
         }
+
         response.extensions_mut().insert(self);
         response
     }

@@ -20,7 +20,7 @@ use crate::compat::goim;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query};
 use crate::routes::bans;
-use crate::routes::connections::Cursor;
+use crate::routes::cursor::Cursor;
 use crate::testing::TestBackend;
 use crate::{ApiLimits, answer, marks, router};
 
@@ -48,43 +48,34 @@ pub fn requests(data: &[u8], directory: Directory) {
     let Some(request) = read(data) else { return };
     let method = request.method().clone();
     // All these routes read a body, except some about the cluster.
-    let is_read = matches!(method, Method::PUT | Method::POST)
+    let reads_body = matches!(method, Method::PUT | Method::POST)
         && !request.uri().path().starts_with("/v1/cluster/");
-    API.with(
-        |Api {
-             backend,
-             router,
-             runtime,
-         }| {
-            backend.begin_with(directory);
-            runtime.block_on(async {
-                let answer = router
-                    .clone()
-                    .call(request)
-                    .await
-                    .unwrap_or_else(|never| match never {});
-                let status = answer.status();
-                // Messages of goim's services are any bytes.
-                let is_for_goim =
-                    answer.headers().get(header::CONTENT_TYPE) == Some(&goim::envelope::JSON);
-                check(&method, answer).await;
-                let is_object = body(data)
-                    .trim_ascii_start()
-                    .first()
-                    .is_none_or(|first| *first == b'{');
-                let may_be_taken = is_object || is_for_goim || !is_read;
-                assert!(
-                    may_be_taken || !status.is_success(),
-                    "a body that is no object was taken"
-                );
-            });
-            assert_eq!(
-                backend.directory().check_invariants(),
-                Ok(()),
-                "after a request"
+
+    API.with(|api| {
+        api.backend.begin_with(directory);
+
+        api.runtime.block_on(async {
+            let Ok(answer) = api.router.clone().call(request).await;
+            let status = answer.status();
+            // Messages of goim's services are any bytes.
+            let is_for_goim =
+                answer.headers().get(header::CONTENT_TYPE) == Some(&goim::envelope::JSON);
+            check(&method, answer).await;
+
+            let is_object = body(data)
+                .trim_ascii_start()
+                .first()
+                .is_none_or(|first| *first == b'{');
+            let may_be_taken = is_object || is_for_goim || !reads_body;
+            assert!(
+                may_be_taken || !status.is_success(),
+                "a body that is no object was taken"
             );
-        },
-    );
+        });
+
+        let invariants = api.backend.directory().check_invariants();
+        assert_eq!(invariants, Ok(()), "after a request");
+    });
 }
 
 /// Parses a request: a line with method and path, headers, an empty line, a body.
@@ -94,6 +85,7 @@ fn read(data: &[u8]) -> Option<Request> {
     let mut request = Request::builder()
         .method(Method::from_bytes(first.next()?).ok()?)
         .uri(first.next()?);
+
     for line in lines {
         let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
         let value = value.get(1..)?.trim_ascii();
@@ -102,6 +94,7 @@ fn read(data: &[u8]) -> Option<Request> {
             HeaderValue::from_bytes(value).ok()?,
         );
     }
+
     request
         .body(Body::from(Bytes::copy_from_slice(body(data))))
         .ok()
@@ -129,6 +122,7 @@ async fn check(method: &Method, answer: Response) {
             .contains_key(switchboard_push::trace::X_REQUEST_ID),
         "every answer names its request"
     );
+
     let is_json = kind == Some(&answer::JSON);
     if !is_json && parts.status.is_success() {
         // A watch does not end, and a backup is not text.
@@ -138,6 +132,7 @@ async fn check(method: &Method, answer: Response) {
         // Refusals of the interface of goim.
         return;
     }
+
     let body = to_bytes(body, ANSWER_BYTES_MAX)
         .await
         .expect("an answer is short");
@@ -157,6 +152,7 @@ pub fn texts(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
+
     if let Ok(id) = text.parse::<ConnectionId>() {
         assert_eq!(id.to_string(), text, "an id has one form");
     }
@@ -166,6 +162,7 @@ pub fn texts(data: &[u8]) {
     if let Ok(user) = bans::after(text) {
         assert_eq!(bans::after(&bans::cursor(&user)).ok(), Some(user));
     }
+
     if let Some((mark, settled)) = marks::read(text) {
         let form = settled.map_or_else(
             || marks::text(mark),
@@ -176,20 +173,16 @@ pub fn texts(data: &[u8]) {
     if let Some(ms) = clock::wall_ms_of(text) {
         assert_eq!(clock::wall_ms_of(&clock::rfc3339(ms)), Some(ms), "{text}");
     }
+
     let limits = ApiLimits::default();
     if let Ok(value) = HeaderValue::from_str(text) {
         let headers = HeaderMap::from_iter([(header::IF_MATCH, value)]);
         if let Ok(Some(epoch)) = request::if_match::<Epoch>(&headers, "epoch") {
-            assert!(
-                text.trim()
-                    .trim_matches('"')
-                    .trim_start_matches(['+', '0'])
-                    .parse()
-                    == Ok(epoch)
-                    || epoch == 0
-            );
+            let digits = text.trim().trim_matches('"').trim_start_matches(['+', '0']);
+            assert!(digits.parse() == Ok(epoch) || epoch == 0);
         }
     }
+
     if let Ok(query) = format!("/?{text}").parse().map(|uri| Query::of(&uri)) {
         if let Ok(limit) = query.limit(100, limits.page_max) {
             assert!((1..=limits.page_max).contains(&limit));

@@ -31,6 +31,7 @@ pub fn replace(
             .and_modify(|known: &mut f64| *known = known.min(value))
             .or_insert(value);
     }
+
     GAUGES
         .lock()
         .entry(name)

@@ -6,7 +6,7 @@
 //! A route is declared once, as a `route::Route` beside its handler in `routes/` or `compat/`.
 //! `catalog` lists these files; the router, `middleware/` and `openapi/` read the declarations.
 //!
-//! `stream` serves session streams, whose requests share the logic of these handlers.
+//! `session_stream` serves session streams, whose requests share the logic of these handlers.
 //!
 //! Beside the handlers: [`signature`] of requests to webhooks and upstream services, [`telemetry`]
 //! with logs and metrics, [`pattern`] for names, [`token_bucket`] for rates.
@@ -19,7 +19,6 @@ mod catalog;
 mod compat;
 mod console;
 mod context;
-pub mod courier;
 mod error;
 mod extract;
 #[cfg(any(test, feature = "testing"))]
@@ -40,8 +39,8 @@ mod route;
 mod router;
 mod routes;
 mod rule;
+mod session_stream;
 mod spelling;
-mod stream;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(
@@ -56,6 +55,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 pub mod token_bucket;
+pub mod webhook_sender;
 
 pub use switchboard_directory::pattern;
 pub use switchboard_push::shares;
@@ -65,12 +65,12 @@ pub use backend::{
     Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History,
     StateError, StateHashRequest, TopicsRequest,
 };
-pub use courier::is_over as webhook_is_over;
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};
 pub use middleware::access::TrustedProcess;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
 pub use router::{ApiRouter, router, routers};
 pub use routes::apps::fixed::fixed_app;
+pub use webhook_sender::is_over as webhook_is_over;
 
 use context::{Api, unexpected};
 use error::Error;

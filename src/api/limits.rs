@@ -53,7 +53,7 @@ pub struct ApiLimits {
     pub page_max: usize,
     /// Maximum connections examined for one page. With a rare filter, a page may be empty and still
     /// have a next one. A scan is not interrupted, so this also limits how long a request occupies
-    /// a worker: some milliseconds.
+    /// a thread: some milliseconds.
     pub page_scan_max: usize,
     /// Maximum open watches of one app. Each occupies a connection, so this is less than the limit
     /// of connections.
@@ -218,7 +218,7 @@ impl ApiLimits {
     }
 
     /// Maximum memory of the open pushes of one app, in bytes. The libraries keep 8 MiB open on a
-    /// stream, so 32 of them can do that at once.
+    /// session stream, so 32 of them can do that at once.
     pub(crate) fn open_pushes_bytes_max(&self) -> usize {
         4 * self.bodies_bytes_max
     }

@@ -13,7 +13,7 @@ use crate::Error;
 pub type Mark = (Revision, Option<u32>);
 
 /// Separator between a mark and the one after which offline users are pending.
-const WAITS: char = '~';
+const SEPARATOR: char = '~';
 
 /// Formats a mark.
 pub fn text(mark: Mark) -> String {
@@ -28,7 +28,7 @@ pub fn text(mark: Mark) -> String {
 pub fn text_with_absences(mark: Mark, settled: Option<Mark>) -> String {
     let settled = settled.filter(|settled| FeedPlace::after(*settled) < FeedPlace::after(mark));
     format!(
-        "{}{WAITS}{}",
+        "{}{SEPARATOR}{}",
         text(mark),
         settled.map(text).unwrap_or_default()
     )
@@ -36,9 +36,10 @@ pub fn text_with_absences(mark: Mark, settled: Option<Mark>) -> String {
 
 /// Parses a mark, and the one after which offline users are pending if the text contains it.
 pub fn read(text: &str) -> Option<(Mark, Option<Mark>)> {
-    let Some((mark, settled)) = text.split_once(WAITS) else {
+    let Some((mark, settled)) = text.split_once(SEPARATOR) else {
         return Some((plain(text)?, None));
     };
+
     let mark = plain(mark)?;
     let settled = if settled.is_empty() {
         mark

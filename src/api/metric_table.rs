@@ -89,19 +89,21 @@ impl Metric {
 
 /// All combinations of the values in a pattern of labels.
 fn expand(pattern: &'static str) -> Vec<Vec<Label>> {
-    pattern
-        .split_whitespace()
-        .fold(vec![Vec::new()], |series, label| {
-            let (name, values) = label
-                .split_once('=')
-                .expect("a pattern consists of NAME=VALUES");
-            let with = |value| {
-                series
-                    .iter()
-                    .map(move |labels| [&labels[..], &[Label::new(name, value)]].concat())
-            };
-            values.split('|').flat_map(with).collect()
-        })
+    let mut series: Vec<Vec<Label>> = vec![Vec::new()];
+    for label in pattern.split_whitespace() {
+        let (name, values) = label
+            .split_once('=')
+            .expect("a pattern consists of NAME=VALUES");
+
+        let mut extended = Vec::new();
+        for value in values.split('|') {
+            for labels in &series {
+                extended.push([&labels[..], &[Label::new(name, value)]].concat());
+            }
+        }
+        series = extended;
+    }
+    series
 }
 
 /// The comments that precede the samples of a metric in the text format of Prometheus.

@@ -25,7 +25,7 @@ pub struct NodeClients {
     /// Client for the API listeners of nodes, which may want a key.
     plain: Client,
     routes: Routes,
-    /// Clients over the authenticated streams between processes. Each node has its own, so that a
+    /// Clients over the authenticated links between processes. Each node has its own, so that a
     /// stale name leaves no connection to another node in its pool.
     trusted: Lock<BTreeMap<u64, Client>>,
     accepts_plain: bool,
@@ -38,6 +38,16 @@ pub struct NodeApi {
     pub url: String,
     /// Client that reaches it.
     pub http: Client,
+}
+
+impl NodeApi {
+    fn new(address: &str, http: Client) -> Self {
+        let host = address.strip_prefix("http://").unwrap_or(address);
+        Self {
+            url: format!("http://{host}"),
+            http,
+        }
+    }
 }
 
 impl NodeClients {
@@ -53,13 +63,15 @@ impl NodeClients {
         }
     }
 
-    /// Client over the authenticated streams to one node, if this process has credentials.
+    /// Client over the authenticated links to one node, if this process has credentials.
     fn trusted(&self, node: u64) -> Option<Client> {
         self.routes.tls()?;
+
         let mut clients = self.trusted.lock();
         if clients.len() >= CLIENTS_MAX && !clients.contains_key(&node) {
             clients.clear();
         }
+
         let client = clients.entry(node).or_insert_with(|| {
             let routes = self.routes.clone();
             Client::dialing(Arc::new(move |address: String| {
@@ -77,19 +89,15 @@ impl NodeClients {
 
     /// Ways to the API of a node, in the order in which they should be tried.
     pub fn of(&self, member: &Member) -> Vec<NodeApi> {
-        let trusted = self.trusted(member.id);
-        let trusted = trusted.iter().map(|http| (&member.peer, http));
-        let plain = self.accepts_plain.then_some((&member.api, &self.plain));
-        let ways = trusted
-            .chain(plain)
-            .filter(|(address, _)| !address.is_empty());
-        ways.map(|(address, http)| {
-            let host = address.strip_prefix("http://").unwrap_or(address);
-            NodeApi {
-                url: format!("http://{host}"),
-                http: http.clone(),
-            }
-        })
-        .collect()
+        let mut ways = Vec::new();
+        if let Some(trusted) = self.trusted(member.id)
+            && !member.peer.is_empty()
+        {
+            ways.push(NodeApi::new(&member.peer, trusted));
+        }
+        if self.accepts_plain && !member.api.is_empty() {
+            ways.push(NodeApi::new(&member.api, self.plain.clone()));
+        }
+        ways
     }
 }

@@ -57,19 +57,23 @@ impl FromStr for Origin {
         if text == "*" {
             return Ok(Self::Any);
         }
-        let is_origin = |uri: &Uri| {
-            let web = uri.scheme() == Some(&Scheme::HTTP) || uri.scheme() == Some(&Scheme::HTTPS);
-            web && uri
+
+        let is_web_url = text.parse::<Uri>().is_ok_and(|uri| {
+            let is_web =
+                uri.scheme() == Some(&Scheme::HTTP) || uri.scheme() == Some(&Scheme::HTTPS);
+            let has_bare_host = uri
                 .authority()
-                .is_some_and(|authority| !authority.as_str().contains('@'))
-        };
-        let given = text.parse::<Uri>().is_ok_and(|uri| is_origin(&uri)) && !text.ends_with('/');
-        let value = HeaderValue::from_str(text)
-            .ok()
-            .filter(|_| given && text.matches('/').count() == 2);
-        value.map(Self::One).ok_or_else(|| {
-            format!("{text:?} is no origin: a scheme, a host and perhaps a port, such as https://app.example.com, or *")
-        })
+                .is_some_and(|authority| !authority.as_str().contains('@'));
+            is_web && has_bare_host
+        });
+        let has_path = text.ends_with('/') || text.matches('/').count() != 2;
+
+        match HeaderValue::from_str(text) {
+            Ok(value) if is_web_url && !has_path => Ok(Self::One(value)),
+            _ => Err(format!(
+                "{text:?} is no origin: a scheme, a host and perhaps a port, such as https://app.example.com, or *"
+            )),
+        }
     }
 }
 

@@ -22,20 +22,33 @@ pub(crate) struct RequestMetrics {
     pub(crate) session_streams: Gauge,
 }
 
-/// Duration of each route, and its counters by result.
-type ByRoute<R> = BTreeMap<Box<str>, (Histogram, BTreeMap<R, Counter>)>;
+type ByRoute<R> = BTreeMap<Box<str>, RouteMetrics<R>>;
+
+/// Durations of a route, and its counters by result.
+#[derive(Debug, Clone)]
+struct RouteMetrics<R> {
+    durations: Histogram,
+    counters: BTreeMap<R, Counter>,
+}
+
+/// Names of the metrics about one kind of request.
+#[derive(Clone, Copy)]
+struct MetricNames {
+    duration: &'static str,
+    total: &'static str,
+    result_label: &'static str,
+}
 
 impl RequestMetrics {
     pub(crate) fn new(process: Arc<str>) -> Self {
-        let (requests, pushes, calls) = Default::default();
         let open_calls = gauge!("switchboard_calls_open", PROCESS_LABEL => Arc::clone(&process));
         let session_streams =
             gauge!("switchboard_session_streams", PROCESS_LABEL => Arc::clone(&process));
         Self {
             process,
-            requests,
-            pushes,
-            calls,
+            requests: ArcSwap::default(),
+            pushes: ArcSwap::default(),
+            calls: ArcSwap::default(),
             open_calls,
             session_streams,
         }
@@ -43,11 +56,11 @@ impl RequestMetrics {
 
     /// Records an answered HTTP request.
     pub(crate) fn http_request(&self, route: &str, code: u16, took: Duration) {
-        let names = (
-            "switchboard_http_request_duration_seconds",
-            "switchboard_http_requests_total",
-            "code",
-        );
+        let names = MetricNames {
+            duration: "switchboard_http_request_duration_seconds",
+            total: "switchboard_http_requests_total",
+            result_label: "code",
+        };
         self.record(&self.requests, names, route, took, [code]);
     }
 
@@ -58,28 +71,28 @@ impl RequestMetrics {
         took: Duration,
         outcomes: impl IntoIterator<Item = &'static str>,
     ) {
-        let names = (
-            "switchboard_push_duration_seconds",
-            "switchboard_push_requests_total",
-            "outcome",
-        );
+        let names = MetricNames {
+            duration: "switchboard_push_duration_seconds",
+            total: "switchboard_push_requests_total",
+            result_label: "outcome",
+        };
         self.record(&self.pushes, names, route, took, outcomes);
     }
 
     /// Records a call. `route` is `user` or `connection`.
     pub(crate) fn call(&self, route: &str, took: Duration, outcome: &'static str) {
-        let names = (
-            "switchboard_call_duration_seconds",
-            "switchboard_call_requests_total",
-            "outcome",
-        );
+        let names = MetricNames {
+            duration: "switchboard_call_duration_seconds",
+            total: "switchboard_call_requests_total",
+            result_label: "outcome",
+        };
         self.record(&self.calls, names, route, took, [outcome]);
     }
 
     fn record<R: Ord + Copy + ToString>(
         &self,
         by_route: &ArcSwap<ByRoute<R>>,
-        (duration, total, label): (&'static str, &'static str, &'static str),
+        names: MetricNames,
         route: &str,
         took: Duration,
         results: impl IntoIterator<Item = R>,
@@ -91,32 +104,33 @@ impl RequestMetrics {
                 ("route", route.to_owned()),
             ]
         };
+
         for result in results {
-            if let Some(counter) = known
-                .get(route)
-                .and_then(|(_, counters)| counters.get(&result))
+            if let Some(of_route) = known.get(route)
+                && let Some(counter) = of_route.counters.get(&result)
             {
                 counter.increment(1);
                 continue;
             }
-            let counter = counter!(
-                total,
-                &[&labels()[..], &[(label, result.to_string())]].concat()
-            );
+
+            let result_label = [(names.result_label, result.to_string())];
+            let counter = counter!(names.total, &[&labels()[..], &result_label].concat());
             counter.increment(1);
+
             by_route.rcu(|all| {
                 let mut all = ByRoute::clone(all);
-                let of_route = all
-                    .entry(route.into())
-                    .or_insert_with(|| (histogram!(duration, &labels()), BTreeMap::new()));
-                of_route.1.insert(result, counter.clone());
+                let of_route = all.entry(route.into()).or_insert_with(|| RouteMetrics {
+                    durations: histogram!(names.duration, &labels()),
+                    counters: BTreeMap::new(),
+                });
+                of_route.counters.insert(result, counter.clone());
                 all
             });
             known = by_route.load();
         }
-        known
-            .get(route)
-            .into_iter()
-            .for_each(|(durations, _)| durations.record(took));
+
+        if let Some(of_route) = known.get(route) {
+            of_route.durations.record(took);
+        }
     }
 }

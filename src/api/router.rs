@@ -29,24 +29,24 @@ pub fn routers(
     limits: ApiLimits,
     taken: &[String],
 ) -> (ApiRouter, Router) {
-    let (cors, console) = (
-        cors::layer(&limits.cors_origins),
-        console::routes(Arc::clone(&backend)),
-    );
+    let cors = cors::layer(&limits.cors_origins);
+    let console = console::routes(Arc::clone(&backend));
     let api = Api::new(backend, limits);
     let observed = || from_fn_with_state(api.clone(), observe::observe);
+
     let all = catalog::GROUPS.iter().flat_map(Group::routes);
     let (of_pusher, own): (Vec<&Route>, Vec<&Route>) =
         all.partition(|route| route.rule.access == Access::Pusher);
     let pusher_without = |taken: &[String]| {
-        let free = of_pusher
-            .iter()
-            .filter(|route| taken.iter().all(|path| path != route.path));
-        let routes = free.fold(Router::new(), |all, route| {
-            all.merge(router_of(route).route_layer(Extension(*route)))
-        });
+        let mut routes = Router::new();
+        for route in &of_pusher {
+            if taken.iter().all(|path| path != route.path) {
+                routes = routes.merge(router_of(route).route_layer(Extension(*route)));
+            }
+        }
         routes.route_layer(observed()).with_state(api.clone())
     };
+
     let own = Arc::new(OwnRoutes {
         api: api.clone(),
         table: RouteTable::new(&own),
@@ -55,6 +55,7 @@ pub fn routers(
     let others = console.layer(observed()).merge(pusher_without(&[]));
     let others = others
         .fallback(async move |request: Request| last.guard(last.find(&request), request).await);
+
     let mut router = ApiRouter {
         own: Some(own),
         others: respell::in_every_spelling(others),
@@ -65,6 +66,7 @@ pub fn routers(
             others: Router::from(router).layer(cors),
         };
     }
+
     (router, pusher_without(taken))
 }
 
@@ -86,14 +88,12 @@ impl std::fmt::Debug for ApiRouter {
 
 impl Responder for ApiRouter {
     async fn respond(&self, request: Request) -> Response {
-        match self
-            .own
-            .as_ref()
-            .and_then(|own| Some((own, own.find(&request)?)))
+        if let Some(own) = &self.own
+            && let Some(routes) = own.find(&request)
         {
-            Some((own, routes)) => own.guard(Some(routes), request).await,
-            None => self.others.respond(request).await,
+            return own.guard(Some(routes), request).await;
         }
+        self.others.respond(request).await
     }
 }
 
@@ -118,16 +118,14 @@ impl OwnRoutes {
         let observation =
             Observation::begin(&self.api, routes.map(|routes| routes.path), &mut request);
         let is_for_goim = is_goim_path(request.uri().path());
-        let response =
-            access::check((&self.api, &self.table), routes, &observation.id, request).await;
-        observation.end(
-            &self.api,
-            if is_for_goim {
-                compat::goim::envelope::enclose_error(response)
-            } else {
-                response
-            },
-        )
+
+        let mut response =
+            access::check(&self.api, &self.table, routes, &observation.id, request).await;
+        if is_for_goim {
+            response = compat::goim::envelope::enclose_error(response);
+        }
+
+        observation.end(&self.api, response)
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Rule {
     pub(crate) serves_recovery: bool,
     /// Whether the handler deals with the end of its caller's key or app. Otherwise the middleware
     /// drops the handler at that end.
-    pub(crate) minds_its_end: bool,
+    pub(crate) checks_validity: bool,
 }
 
 impl Rule {
@@ -72,7 +72,7 @@ impl Rule {
             tenancy: Tenancy::Process,
             action: "",
             serves_recovery: false,
-            minds_its_end: false,
+            checks_validity: false,
         }
     }
 
@@ -115,9 +115,9 @@ impl Rule {
     }
 
     /// Leaves the end of the caller's key or app to the handler.
-    pub(crate) const fn minding_its_end(self) -> Self {
+    pub(crate) const fn checking_validity(self) -> Self {
         Self {
-            minds_its_end: true,
+            checks_validity: true,
             ..self
         }
     }

@@ -27,16 +27,16 @@ pub(super) fn unknown(kind: &str, name: &str, known: &[&str]) -> String {
 pub(super) fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let letters = |name: &str| start_of(name).replace(['_', '-'], "").to_ascii_lowercase();
     let name = letters(name);
+
     let miss = |known: &&'k str| {
         let meant = letters(known);
-        let errors = if meant
-            .strip_prefix(&name)
-            .is_some_and(|unit| UNITS.contains(&unit))
-        {
+        let suffix = meant.strip_prefix(&name);
+        let errors = if suffix.is_some_and(|unit| UNITS.contains(&unit)) {
             0
         } else {
             distance(&name, &meant)
         };
+
         let errors_max = match meant.len() {
             _ if meant.get(..1) != name.get(..1) => 0,
             0..4 => 0,
@@ -45,16 +45,20 @@ pub(super) fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
         };
         (errors <= errors_max).then_some((errors, *known))
     };
+
     known.iter().filter_map(miss).min().map(|(_, known)| known)
 }
 
 /// Edit distance: inserted, deleted, replaced or swapped letters.
 fn distance(from: &str, to: &str) -> usize {
-    let (from, to) = (from.as_bytes(), to.as_bytes());
+    let from = from.as_bytes();
+    let to = to.as_bytes();
     // A name that is much longer than a known one can't be a misspelling of it.
     if from.len() > 2 * to.len() {
         return from.len() - to.len();
     }
+
+    // The last two rows of the table of distances between prefixes. A swap reaches two rows back.
     let mut before: Vec<usize> = Vec::new();
     let mut last: Vec<usize> = (0..=to.len()).collect();
     for (i, a) in from.iter().enumerate() {

@@ -49,7 +49,7 @@ const UPKEEP: Duration = Duration::from_secs(5);
 
 /// Default log filter. Warnings of openraft are off, because they repeat while a node is away and
 /// `raft/` reports the same problems in its own messages.
-const QUIET: &str = "info,openraft=error,raft_log=warn,chunked_wal=error,sled=warn";
+const DEFAULT_FILTER: &str = "info,openraft=error,raft_log=warn,chunked_wal=error,sled=warn";
 
 /// Label that distinguishes the roles of one process.
 pub(crate) const PROCESS_LABEL: &str = "process";
@@ -110,11 +110,12 @@ pub fn init_logs(format: LogFormat) {
         .filter(|text| !text.trim().is_empty())
         .and_then(|text| EnvFilter::try_new(by_package(&text)).ok());
     let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(QUIET)))
+        .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(DEFAULT_FILTER)))
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr)
         // Reporting a failed write would panic after the terminal was closed.
         .log_internal_errors(false);
+
     // Fails only if logging is set up already, which is no error.
     let _ = match format {
         LogFormat::Text => logs.try_init(),
@@ -135,6 +136,7 @@ pub fn install_metrics() {
             .expect("the bounds are not empty")
             .install_recorder()
             .expect("no other recorder is installed");
+
         process_metrics::describe();
         for &Metric {
             kind, name, help, ..
@@ -146,6 +148,7 @@ pub fn install_metrics() {
                 Kind::Histogram => describe_histogram!(name, help),
             }
         }
+
         gauge!("switchboard_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
         handle
     });
@@ -192,6 +195,7 @@ pub fn peer_refused(process: &Arc<str>, error: &io::Error) {
 /// Alerts find the processes of one cluster by these labels.
 pub fn process_state(process: &Arc<str>, is_ready: bool, cluster: &str, cluster_id: Option<u64>) {
     gauge!("switchboard_ready", PROCESS_LABEL => Arc::clone(process)).set(u8::from(is_ready));
+
     let (role, name) = process.split_once('/').unwrap_or_default();
     let labels = vec![
         ("role", role.to_owned()),
@@ -241,12 +245,11 @@ pub fn render(process: &str) -> String {
     let Some(handle) = METRICS.get() else {
         return String::new();
     };
+
     process_metrics::collect();
     let all = [handle.render(), gauge_sets::render(), app_metrics::render()].concat();
-    own_part(
-        &all,
-        Some(process).filter(|_| !SHOWS_ALL_ROLES.load(Ordering::Relaxed)),
-    )
+    let shows_all = SHOWS_ALL_ROLES.load(Ordering::Relaxed);
+    own_part(&all, (!shows_all).then_some(process))
 }
 
 /// Creates the counters of a role at 0. Counters that exist keep their values.
@@ -270,6 +273,7 @@ fn own_part(text: &str, process: Option<&str>) -> String {
     let label =
         process.map(|process| format!("{PROCESS_LABEL}=\"{}\"", gauge_sets::escaped(process)));
     let any_label = format!("{PROCESS_LABEL}=\"");
+
     for line in text.lines() {
         if line.is_empty() {
             comments.clear();
@@ -283,6 +287,7 @@ fn own_part(text: &str, process: Option<&str>) -> String {
     own
 }
 
+/// Sample without the `label` of this process; `None` if it belongs to another process.
 fn own_sample(line: &str, label: Option<&str>, any_label: &str) -> Option<String> {
     let begins = |at: usize| matches!(line.as_bytes().get(at.wrapping_sub(1)), Some(b'{' | b','));
     let found = line
@@ -292,18 +297,18 @@ fn own_sample(line: &str, label: Option<&str>, any_label: &str) -> Option<String
     let Some((at, label)) = found.zip(label) else {
         return Some(line.to_owned());
     };
+
     let rest = line[at..].strip_prefix(label)?;
-    Some(
-        match (
-            line.as_bytes()[at - 1],
-            rest.strip_prefix(','),
-            rest.strip_prefix('}'),
-        ) {
-            (_, Some(more), _) => format!("{}{more}", &line[..at]),
-            (b'{', None, Some(value)) => format!("{}{value}", &line[..at - 1]),
-            _ => format!("{}{rest}", &line[..at - 1]),
-        },
-    )
+    let is_first = line.as_bytes()[at - 1] == b'{';
+    let sample = if let Some(further_labels) = rest.strip_prefix(',') {
+        format!("{}{further_labels}", &line[..at])
+    } else if is_first && let Some(value) = rest.strip_prefix('}') {
+        // The only label takes its braces along.
+        format!("{}{value}", &line[..at - 1])
+    } else {
+        format!("{}{rest}", &line[..at - 1])
+    };
+    Some(sample)
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub(super) struct BackendOverrides {
     /// Reason why no read can be made fresh.
     pub(super) stale: Option<FreshnessError>,
     /// Makes the view incomplete, with the reason why lookups in other processes fail.
-    pub(super) nobody_to_ask: Option<FreshnessError>,
+    pub(super) lookup_failure: Option<FreshnessError>,
     /// Age of cached reads.
     pub(super) staleness: Option<Duration>,
     /// Status of every target of a push.
@@ -74,7 +74,7 @@ pub(super) struct BackendOverrides {
 
 pub(super) struct TestBackend {
     pub(super) view: TestView,
-    pub(super) told: Mutex<BackendOverrides>,
+    pub(super) overrides: Mutex<BackendOverrides>,
     /// All pushes.
     pub(super) pushed: Mutex<Vec<PushRequest>>,
     tally: switchboard_push::PushTally,
@@ -88,14 +88,18 @@ pub(super) struct TestBackend {
     access_changes: watch::Sender<()>,
 }
 
+/// Part of the [`BackendOverrides`] that the view needs.
+#[derive(Default)]
+struct ViewOverrides {
+    stale: Option<FreshnessError>,
+    staleness: Option<Duration>,
+    lookup_failure: Option<FreshnessError>,
+}
+
 pub(super) struct TestView {
     directory: Mutex<Directory>,
     revision: watch::Sender<Revision>,
-    told: Mutex<(
-        Option<FreshnessError>,
-        Option<Duration>,
-        Option<FreshnessError>,
-    )>,
+    overrides: Mutex<ViewOverrides>,
     departed: FormerConnections,
     reachability: Reachability,
     waiters: Waiters,
@@ -108,14 +112,17 @@ impl TestBackend {
             outage: Outage::default(),
             directory: Mutex::new(Directory::new()),
             revision: watch::channel(0).0,
-            told: Mutex::new((None, Some(Duration::from_millis(7)), None)),
+            overrides: Mutex::new(ViewOverrides {
+                staleness: Some(Duration::from_millis(7)),
+                ..ViewOverrides::default()
+            }),
             departed: FormerConnections::default(),
             reachability: Reachability::default(),
             waiters: Waiters::default(),
         };
         Arc::new(Self {
             view,
-            told: Mutex::default(),
+            overrides: Mutex::default(),
             pushed: Mutex::default(),
             tally: switchboard_push::PushTally::default(),
             asked: Mutex::default(),
@@ -140,10 +147,14 @@ impl TestBackend {
     }
 
     /// Changes the settings.
-    pub(super) fn tell(&self, change: impl FnOnce(&mut BackendOverrides)) {
-        let mut told = self.told.lock().unwrap();
-        change(&mut told);
-        *self.view.told.lock().unwrap() = (told.stale, told.staleness, told.nobody_to_ask);
+    pub(super) fn configure(&self, change: impl FnOnce(&mut BackendOverrides)) {
+        let mut overrides = self.overrides.lock().unwrap();
+        change(&mut overrides);
+        *self.view.overrides.lock().unwrap() = ViewOverrides {
+            stale: overrides.stale,
+            staleness: overrides.staleness,
+            lookup_failure: overrides.lookup_failure,
+        };
     }
 
     pub(super) fn revision(&self) -> Revision {
@@ -152,10 +163,11 @@ impl TestBackend {
 
     fn resolve(&self, push: &PushRequest) -> Result<PushReport, PushRefused> {
         self.pushed.lock().unwrap().push(push.clone());
-        let told = self.told.lock().unwrap();
-        if let Some(refused) = &told.refused {
+        let overrides = self.overrides.lock().unwrap();
+        if let Some(refused) = &overrides.refused {
             return Err(refused.clone());
         }
+
         let AtRevision { value, revision } = match &push.target {
             Target::User(user) => self.view.look(user),
             Target::Connection(id) => {
@@ -186,6 +198,7 @@ impl TestBackend {
                 self.view.scan(None, 1000)
             }
         };
+
         if value.is_empty() {
             return Err(PushRefused::Offline {
                 as_of: revision,
@@ -200,7 +213,8 @@ impl TestBackend {
         {
             return Err(PushRefused::Fenced { epoch });
         }
-        let status = told.status.unwrap_or(TargetStatus::Written);
+
+        let status = overrides.status.unwrap_or(TargetStatus::Written);
         let result = |found: &LocatedConnection| Receipt {
             gateway: found.session.gateway.clone(),
             ..Receipt::new(found.id, status)
@@ -215,6 +229,7 @@ impl TestBackend {
                 ..BroadcastTotals::default()
             })
         });
+
         Ok(PushReport {
             revision,
             results,
@@ -254,17 +269,17 @@ impl TestView {
                 commands: vec![command],
             },
         );
+
         self.revision.send_replace(revision);
         (revision, applied.outcomes.remove(0))
     }
-}
 
-impl TestView {
     fn renew(&self, epoch: Epoch) -> Answer {
         let directory = self.directory.lock().unwrap();
         let Some(live) = directory.session(epoch) else {
             return Answer::Gone;
         };
+
         let release = directory
             .asked(epoch)
             .map(|asked| (asked.id, asked.release.clone()))
@@ -295,9 +310,11 @@ impl View for TestView {
         users: &'a [&'a str],
     ) -> BoxFuture<'a, Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError>> {
         Box::pin(async move {
-            let told = self.told.lock().unwrap();
+            let overrides = self.overrides.lock().unwrap();
             // An incomplete view has to ask another process.
-            told.2.map_or(Ok(()), Err)?;
+            if let Some(error) = overrides.lookup_failure {
+                return Err(error);
+            }
             Ok(users.iter().map(|user| self.look(user)).collect())
         })
     }
@@ -310,7 +327,7 @@ impl View for TestView {
     }
 
     fn holds_all(&self) -> bool {
-        self.told.lock().unwrap().2.is_none()
+        self.overrides.lock().unwrap().lookup_failure.is_none()
     }
 
     fn scan(
@@ -399,11 +416,12 @@ impl View for TestView {
     }
 
     fn staleness(&self) -> Option<Duration> {
-        self.told.lock().unwrap().1
+        self.overrides.lock().unwrap().staleness
     }
 
     fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        Box::pin(ready(self.told.lock().unwrap().0.map_or(Ok(()), Err)))
+        let stale = self.overrides.lock().unwrap().stale;
+        Box::pin(ready(stale.map_or(Ok(()), Err)))
     }
 
     fn reach(
@@ -431,9 +449,7 @@ impl TestBackend {
             other => panic!("{other:?}"),
         }
     }
-}
 
-impl TestBackend {
     fn changed(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let command = match request {
             DirectoryRequest::RevokeTokens { user, revocation } => {
@@ -472,6 +488,7 @@ impl TestBackend {
             ),
             other => panic!("{other:?}"),
         };
+
         let refused = |kind, why: &str| {
             Answer::Changed(Err(ChangeRefused {
                 kind,
@@ -531,7 +548,7 @@ impl Backend for TestBackend {
     }
 
     fn shut_out(&self) -> Option<String> {
-        self.told.lock().unwrap().shut_out.clone()
+        self.overrides.lock().unwrap().shut_out.clone()
     }
 
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
@@ -539,11 +556,11 @@ impl Backend for TestBackend {
     }
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
-        let told = self.told.lock().unwrap();
+        let overrides = self.overrides.lock().unwrap();
         let state = self.view.directory.lock().unwrap();
-        let mut keys: Vec<_> = told.keys.iter().chain(state.keys()).cloned().collect();
+        let mut keys: Vec<_> = overrides.keys.iter().chain(state.keys()).cloned().collect();
         keys.sort_by(|one, other| one.name.cmp(&other.name));
-        told.keys_unknown.clone().map_or(Ok(keys), Err)
+        overrides.keys_unknown.clone().map_or(Ok(keys), Err)
     }
 
     fn apps(&self) -> Apps {
@@ -558,15 +575,16 @@ impl Backend for TestBackend {
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             if request.since() > 0 {
-                return self
-                    .changed(request)
-                    .inspect(|_| self.access_changes.send_replace(()));
+                let answer = self.changed(request)?;
+                self.access_changes.send_replace(());
+                return Ok(answer);
             }
             if !matches!(request, DirectoryRequest::Cluster)
-                && let Some(failure) = self.told.lock().unwrap().failure.clone()
+                && let Some(failure) = self.overrides.lock().unwrap().failure.clone()
             {
                 return Err(failure);
             }
+
             Ok(match request {
                 DirectoryRequest::OpenSession(open) => {
                     let lease_ms = open.lease_ms;
@@ -644,8 +662,11 @@ impl Backend for TestBackend {
                     panic!("the API asks the view and the backend")
                 }
                 DirectoryRequest::Change(change) => {
-                    let told = self.told.lock().unwrap();
-                    let refused = told.changes_refused.iter().find(|(of, _)| *of == change);
+                    let overrides = self.overrides.lock().unwrap();
+                    let refused = overrides
+                        .changes_refused
+                        .iter()
+                        .find(|(of, _)| *of == change);
                     Answer::Changed(refused.map_or(Ok(7), |(_, refused)| Err(refused.clone())))
                 }
                 DirectoryRequest::Cluster | DirectoryRequest::Members => Answer::Cluster(Cluster {
@@ -665,8 +686,9 @@ impl Backend for TestBackend {
     }
 
     fn state(&self) -> Option<Directory> {
-        let told = self.told.lock().unwrap();
-        told.passed_on
+        let overrides = self.overrides.lock().unwrap();
+        overrides
+            .passed_on
             .is_none()
             .then(|| self.view.directory.lock().unwrap().clone())
     }
@@ -683,7 +705,7 @@ impl Backend for TestBackend {
                 .lock()
                 .unwrap()
                 .push((session.gateway.to_string(), ask.clone()));
-            self.told
+            self.overrides
                 .lock()
                 .unwrap()
                 .of_gateways
@@ -738,12 +760,12 @@ impl Backend for TestBackend {
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
         Box::pin(async move {
-            let told = self.told.lock().unwrap().passed_on;
+            let overrides = self.overrides.lock().unwrap().passed_on;
             let headers = HeaderMap::from_iter([(
                 HeaderName::from_static("x-revision"),
                 HeaderValue::from_static("77"),
             )]);
-            let (status, body) = match told {
+            let (status, body) = match overrides {
                 Some("") => (StatusCode::OK, path),
                 Some(body) => (StatusCode::OK, body),
                 None => (StatusCode::IM_A_TEAPOT, path),
@@ -762,15 +784,16 @@ impl Backend for TestBackend {
         revision: Revision,
     ) -> BoxFuture<'a, Result<History, FeedError>> {
         Box::pin(async move {
-            let told = self.told.lock().unwrap();
-            if let Some(refused) = told.feed_refused.clone() {
+            let overrides = self.overrides.lock().unwrap();
+            if let Some(refused) = overrides.feed_refused.clone() {
                 return Err(refused);
             }
             assert!(
                 revision <= self.revision(),
                 "it is asked for what the view shows"
             );
-            let lines = told
+
+            let lines = overrides
                 .history
                 .iter()
                 .filter(|(of, _)| *of == user)
@@ -789,9 +812,10 @@ impl Backend for TestBackend {
         _: bool,
     ) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async move {
-            let told = self.told.lock().unwrap();
+            let overrides = self.overrides.lock().unwrap();
             let seen = |user: &&str| {
-                told.last_seen
+                overrides
+                    .last_seen
                     .iter()
                     .find(|(of, _)| of == user)
                     .map(|(_, at)| *at)
@@ -803,7 +827,7 @@ impl Backend for TestBackend {
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
         Box::pin(async move {
             self.feeds.lock().unwrap().push(request);
-            match self.told.lock().unwrap().feed_refused.clone() {
+            match self.overrides.lock().unwrap().feed_refused.clone() {
                 Some(refused) => Err(refused),
                 None => Ok(stream::iter(self.lines.lock().unwrap().clone())
                     .chain(stream::pending())

@@ -48,6 +48,7 @@ impl TokenBucket {
             .saturating_add(refill)
             .min(u64::from(burst) * 1000);
         self.at_ms = now_ms;
+
         let allowed = self.left >= cost;
         if allowed {
             self.left -= cost;
@@ -79,14 +80,14 @@ impl<K: Clone + Eq + Hash> Rates<K> {
         if rate == 0 {
             return true;
         }
+
         let mut buckets = self.buckets.lock();
-        let (now_ms, count) = (
-            clock::millis(self.began.elapsed()),
-            u32::try_from(count).unwrap_or(u32::MAX),
-        );
+        let now_ms = clock::millis(self.began.elapsed());
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(owner) {
             buckets.clear();
         }
+
         buckets
             .entry(owner.clone())
             .or_insert_with(|| TokenBucket::new(rate, now_ms))

@@ -60,6 +60,7 @@ pub(crate) fn json_text(
 ) -> impl Future<Output = Result<JsonText, Error>> {
     let unknown = unknown_names(&request);
     let budget = ListBudget::of(request.extensions());
+
     // Each `async fn` on the way would hold the request twice, and pushes pay for that size.
     bytes(request, bytes_max, limits).map(move |body| {
         let body = body?;
@@ -84,12 +85,9 @@ pub(crate) async fn json_of_session<T: DeserializeOwned>(
     request: Request,
     limits: &ApiLimits,
 ) -> Result<T, Error> {
-    let text = json_text(request, limits.batch_bytes_max, limits).await?;
-    JsonText {
-        budget: None,
-        ..text
-    }
-    .parse()
+    let mut text = json_text(request, limits.batch_bytes_max, limits).await?;
+    text.budget = None;
+    text.parse()
 }
 
 /// Like [`json`], for an optional body.
@@ -97,8 +95,10 @@ pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(
     request: Request,
     limits: &ApiLimits,
 ) -> Result<T, Error> {
-    let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let unknown = unknown_names(&request);
+    let bytes_max = limits.body_bytes_max;
     let budget = ListBudget::of(request.extensions());
+
     let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
     if text.is_empty() {
@@ -114,23 +114,20 @@ pub(crate) async fn json_in_app<T: DeserializeOwned>(
     request: Request,
     limits: &ApiLimits,
 ) -> Result<InApp<T>, Error> {
-    let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let unknown = unknown_names(&request);
+    let bytes_max = limits.body_bytes_max;
     let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
+
     let mut fields: Map<String, Value> = serde_json::from_str(&text).unwrap_or_default();
     let Some(app) = fields.remove("app") else {
         return Ok(InApp::new(None, parse(&text, bytes_max, &unknown, None)?));
     };
+
     let app = serde_json::from_value(app).map_err(|_| Error::bad_request("app: not a string"))?;
-    Ok(InApp {
-        app,
-        value: parse(
-            &Value::Object(fields).to_string(),
-            bytes_max,
-            &unknown,
-            None,
-        )?,
-    })
+    let other_fields = Value::Object(fields).to_string();
+    let value = parse(&other_fields, bytes_max, &unknown, None)?;
+    Ok(InApp { app, value })
 }
 
 fn unknown_names(request: &Request) -> UnknownNames {
@@ -179,13 +176,15 @@ fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Err
     let refused = || {
         Error::bad_request("body: begins with the mark of UTF-16 and is none; send JSON as UTF-8")
     };
+
     let (pairs, rest) = text.as_chunks();
+    if !rest.is_empty() {
+        return Err(refused());
+    }
+
     let units = pairs.iter().map(|pair| unit(*pair));
     let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.ok()
-        .filter(|_| rest.is_empty())
-        .map(Cow::Owned)
-        .ok_or_else(refused)
+    text.map(Cow::Owned).map_err(|_| refused())
 }
 
 /// Reads a body of at most `bytes_max` bytes, which must not be compressed.
@@ -221,6 +220,7 @@ async fn read(
         .size_hint()
         .exact()
         .and_then(|size| usize::try_from(size).ok());
+
     let refused = match accepted {
         Err(refused) => Some(refused),
         Ok(()) if body.size_hint().lower() > bytes_max as u64 => Some(too_large(bytes_max)),
@@ -234,6 +234,7 @@ async fn read(
         }
         return Err(refused);
     }
+
     let mut read = BytesMut::new();
     loop {
         let frame = match deadline.limit(body.frame()).await {
@@ -254,6 +255,7 @@ async fn read(
         let Ok(data) = frame.into_data() else {
             continue;
         };
+
         if read.len() + data.len() > bytes_max {
             drain(body, bytes_max, deadline).await;
             return Err(too_large(bytes_max));
@@ -269,6 +271,8 @@ async fn read(
             drain(body, bytes_max, Deadline::after(limits.body_timeout)).await;
             return Err(refused);
         }
+
+        // A body that arrives in one piece needs no copy.
         if read.is_empty() && body.is_end_stream() {
             return Ok(data);
         }
@@ -290,7 +294,7 @@ fn too_large(bytes_max: usize) -> Error {
     Error::too_large(format!(
         "body: larger than {bytes_max} bytes, the limit of this route"
     ))
-    .beyond("body_bytes")
+    .with_limit("body_bytes")
 }
 
 /// Refuses compressed bodies, because their expanded size has no limit.
@@ -305,6 +309,7 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Error> {
     else {
         return Ok(());
     };
+
     let other = String::from_utf8_lossy(other);
     let why = format!(
         "Content-Encoding: {other:?} is not accepted; send the body as it is, without compression"

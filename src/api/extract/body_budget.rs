@@ -42,14 +42,11 @@ struct Permits {
 impl BodyShare {
     /// Adds the extension to a request that may need it. The result holds the parts.
     pub(crate) fn attach(api: &Api, request: &mut Request) -> Option<Self> {
-        if request
-            .body()
-            .size_hint()
-            .upper()
-            .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES)
-        {
+        let size = request.body().size_hint().upper();
+        if size.is_some_and(|bytes| bytes <= SMALL_BODY_BYTES) {
             return None;
         }
+
         let share = Self {
             api: api.clone(),
             permits: Arc::default(),
@@ -152,12 +149,8 @@ pub(crate) async fn take_for_pushes(
 
 /// Counts a large answer to a read until it is written, or replaces it with a refusal.
 pub(crate) fn cover_response(api: &Api, tenant: &Tenant, response: Response) -> Response {
-    if response
-        .body()
-        .size_hint()
-        .exact()
-        .is_none_or(|bytes| bytes <= FREE_BYTES as u64)
-    {
+    let size = response.body().size_hint().exact();
+    if size.is_none_or(|bytes| bytes <= FREE_BYTES as u64) {
         return response;
     }
 
@@ -168,19 +161,16 @@ pub(crate) fn cover_response(api: &Api, tenant: &Tenant, response: Response) -> 
     let bytes = bytes.expect("a body of a known size is in memory");
 
     // An answer above the budget has room when it is the only one.
-    let Some(permit) = api.answers.try_take(
-        tenant.app(),
-        bytes.len().min(api.limits.answers_bytes_max()),
-    ) else {
+    let counted = bytes.len().min(api.limits.answers_bytes_max());
+    let Some(permit) = api.answers.try_take(tenant.app(), counted) else {
         return no_room("large answers", "bodies_bytes_max").into_response();
     };
-    Response::from_parts(
-        head,
-        Body::from(Bytes::from_owner(CoveredAnswer {
-            bytes,
-            _permit: permit,
-        })),
-    )
+
+    let answer = CoveredAnswer {
+        bytes,
+        _permit: permit,
+    };
+    Response::from_parts(head, Body::from(Bytes::from_owner(answer)))
 }
 
 /// Answer that returns its part of the budget when the server has written and dropped it.
@@ -206,5 +196,5 @@ fn no_room(what: &str, limit: &'static str) -> Error {
     let why = format!("too many {what} are in flight; nothing was done, try again");
     Error::new(ErrorCode::RateLimited, why)
         .applied(Applied::No)
-        .beyond(limit)
+        .with_limit(limit)
 }

@@ -59,7 +59,7 @@ impl Caller {
     }
 
     /// Push with this caller as its sender, for the shares of the message store.
-    pub(crate) fn sends(&self, mut push: PushRequest) -> PushRequest {
+    pub(crate) fn with_sender(&self, mut push: PushRequest) -> PushRequest {
         push.storage.sender = self.key.as_ref().map_or(0, |key| name_digest(&key.name));
         push
     }
@@ -75,6 +75,7 @@ impl Caller {
         if key.roles.iter().any(|has| has.includes(role)) {
             return Ok(());
         }
+
         let has: Vec<String> = key.roles.iter().map(ToString::to_string).collect();
         let name = scope::bare(&key.name);
         let why = format!(
@@ -122,6 +123,7 @@ impl Caller {
         {
             return Ok(());
         }
+
         Err(self.refused(&format!(
             "does not reach all users with the prefix {prefix:?}"
         )))
@@ -156,21 +158,20 @@ impl Caller {
     }
 
     fn refused(&self, why: &str) -> Error {
-        let key = self.key.as_deref();
-        let list = |what: &str, patterns: &[Arc<str>]| match patterns {
-            [] => None,
-            patterns => Some(format!("{what} {}", patterns.join(", "))),
-        };
-        let lists = key.map(|key| [list("users", &key.users), list("topics", &key.topics)]);
-        let limits: Vec<String> = lists.into_iter().flatten().flatten().collect();
-        let name = key.map_or("", |key| scope::bare(&key.name));
-        Error::new(
-            ErrorCode::Forbidden,
-            format!(
-                "the key {name:?} {why}; it is limited to {}",
-                limits.join(" and ")
-            ),
-        )
+        let name = self.key.as_ref().map_or("", |key| scope::bare(&key.name));
+
+        let mut limits = Vec::new();
+        if let Some(key) = &self.key {
+            for (kind, patterns) in [("users", &key.users), ("topics", &key.topics)] {
+                if !patterns.is_empty() {
+                    limits.push(format!("{kind} {}", patterns.join(", ")));
+                }
+            }
+        }
+        let limits = limits.join(" and ");
+
+        let message = format!("the key {name:?} {why}; it is limited to {limits}");
+        Error::new(ErrorCode::Forbidden, message)
     }
 }
 

@@ -14,19 +14,25 @@ use switchboard_wire::http::ErrorCode;
 
 use super::request::{Query, not_within};
 use crate::answer::RevisionHeaders;
-use crate::{Api, ForwardedResponse, answer};
-use crate::{ApiLimits, Error};
+use crate::{Api, ApiLimits, Error, answer};
+
+/// Value that a read has found, with the headers for its answer.
+pub(crate) struct ReadResult<T> {
+    pub(crate) value: T,
+    pub(crate) revision: Revision,
+    pub(crate) headers: RevisionHeaders,
+}
 
 /// Required freshness of an answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Freshness {
     cached: bool,
     /// Whether the caller has asked for `cached` by name.
-    is_any_age_wanted: bool,
+    accepts_any_age: bool,
     max_stale: Option<Duration>,
     min_revision: Option<Revision>,
     /// Timeout from the caller.
-    asked: Option<Duration>,
+    timeout: Option<Duration>,
     within: Duration,
 }
 
@@ -68,23 +74,22 @@ impl Freshness {
                 )));
             }
         };
-        let asked = query.millis("timeout_ms")?;
-        if asked.is_some_and(|asked| asked.is_zero() || asked > limits.timeout_max) {
-            let asked = asked.unwrap_or_default().as_millis();
-            return Err(not_within(
-                "timeout_ms",
-                asked,
-                1,
-                limits.timeout_max.as_millis(),
-            ));
+
+        let timeout = query.millis("timeout_ms")?;
+        if let Some(timeout) = timeout
+            && (timeout.is_zero() || timeout > limits.timeout_max)
+        {
+            let max_ms = limits.timeout_max.as_millis();
+            return Err(not_within("timeout_ms", timeout.as_millis(), 1, max_ms));
         }
+
         Ok(Self {
             cached,
-            is_any_age_wanted: cached && query.text("consistency").is_some(),
+            accepts_any_age: cached && query.text("consistency").is_some(),
             max_stale: query.millis("max_stale_ms")?,
             min_revision: query.parsed("min_revision")?,
-            asked,
-            within: asked.unwrap_or(limits.read_timeout),
+            timeout,
+            within: timeout.unwrap_or(limits.read_timeout),
         })
     }
 
@@ -94,7 +99,7 @@ impl Freshness {
         &self,
         view: &dyn View,
         look: impl FnOnce(&dyn View) -> AtRevision<T>,
-    ) -> Result<(T, Revision, RevisionHeaders), Error> {
+    ) -> Result<ReadResult<T>, Error> {
         self.read_found(view, async { Ok(look(view)) }).await
     }
 
@@ -103,7 +108,7 @@ impl Freshness {
         &self,
         view: &dyn View,
         topic: &Arc<str>,
-    ) -> Result<(TopicSessions, RevisionHeaders), Error> {
+    ) -> Result<ReadResult<TopicSessions>, Error> {
         let look = async {
             let value = TopicSessions::find(view, topic).await;
             Ok(AtRevision {
@@ -111,9 +116,7 @@ impl Freshness {
                 value,
             })
         };
-        self.read_found(view, look)
-            .await
-            .map(|(found, _, shows)| (found, shows))
+        self.read_found(view, look).await
     }
 
     /// Like [`Self::read`], if reading may involve another process.
@@ -121,25 +124,24 @@ impl Freshness {
         &self,
         view: &dyn View,
         look: impl Future<Output = Result<AtRevision<T>, FreshnessError>>,
-    ) -> Result<(T, Revision, RevisionHeaders), Error> {
+    ) -> Result<ReadResult<T>, Error> {
         self.freshen(view).await?;
+
         let found = Deadline::after(self.within).limit(look).await;
         let AtRevision { value, revision } = found
             .map_err(|_| Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string()))??;
-        if !self.cached {
-            return Ok((value, revision, RevisionHeaders::revision(revision)));
+
+        let mut headers = RevisionHeaders::revision(revision);
+        if self.cached {
+            // Measured after the read, so that the result can't be older than stated.
+            headers.staleness = view.staleness();
+            self.refuse_stale(headers.staleness)?;
         }
-        // Measured after the read, so that the result can't be older than stated.
-        let staleness = view.staleness();
-        self.refuse_stale(staleness)?;
-        Ok((
+        Ok(ReadResult {
             value,
             revision,
-            RevisionHeaders {
-                revision: Some(revision),
-                staleness,
-            },
-        ))
+            headers,
+        })
     }
 
     /// Like [`Self::read_found`], for a read of all connections. `None` if the view does not hold
@@ -148,10 +150,11 @@ impl Freshness {
         &self,
         view: &dyn View,
         look: impl Future<Output = Result<AtRevision<T>, FreshnessError>>,
-    ) -> Result<Option<(T, Revision, RevisionHeaders)>, Error> {
+    ) -> Result<Option<ReadResult<T>>, Error> {
         if !view.holds_all() {
             return Ok(None);
         }
+
         let held_all = AtomicBool::new(false);
         let look = async {
             held_all.store(view.holds_all(), Ordering::Relaxed);
@@ -161,15 +164,16 @@ impl Freshness {
         Ok((held_all.into_inner() && view.holds_all()).then_some(found))
     }
 
-    /// Waits until the view is fresh enough for these pushes, and tells them if it stays as it is.
+    /// Waits until the view is fresh enough for these pushes. If the caller has chosen a
+    /// consistency, the router takes that view as it is.
     pub(crate) async fn prepare(
         &self,
         view: &dyn View,
         pushes: &mut [PushRequest],
     ) -> Result<(), Error> {
-        pushes
-            .iter_mut()
-            .for_each(|push| push.is_cached = self.is_any_age_wanted || !self.cached);
+        for push in pushes {
+            push.is_cached = self.accepts_any_age || !self.cached;
+        }
         self.freshen(view).await
     }
 
@@ -178,6 +182,7 @@ impl Freshness {
         if !self.cached {
             self.linearize(view).await?;
         }
+
         match self
             .min_revision
             .filter(|revision| view.revision() < *revision)
@@ -192,7 +197,7 @@ impl Freshness {
             Ok(Ok(())) => Ok(()),
             Ok(Err(stale)) => Err(stale.into()),
             Err(_) if view.obstacle() == FreshnessError::Stale => Err(FreshnessError::Stale.into()),
-            Err(_) if self.asked.is_none() => Err(FreshnessError::Timeout.into()),
+            Err(_) if self.timeout.is_none() => Err(FreshnessError::Timeout.into()),
             Err(_) => Err(Error::new(
                 ErrorCode::Timeout,
                 FreshnessError::Timeout.to_string(),
@@ -235,33 +240,23 @@ impl Api {
         let path = uri
             .path_and_query()
             .map_or(uri.path(), |path| path.as_str());
-        match Deadline::after(fresh.within())
+
+        let forwarded = Deadline::after(fresh.within())
             .limit(self.backend.pass_on(path))
             .await
-        {
-            Ok(Ok(ForwardedResponse {
-                status,
-                headers,
-                body,
-            })) => {
-                let mut response = (status, body).into_response();
-                for name in [
-                    header::CONTENT_TYPE,
-                    answer::X_REVISION,
-                    answer::X_STALENESS,
-                    header::RETRY_AFTER,
-                ] {
-                    if let Some(value) = headers.get(&name) {
-                        response.headers_mut().insert(name, value.clone());
-                    }
-                }
-                Ok(response)
+            .map_err(|_| Error::new(ErrorCode::Timeout, "no directory node answered in time"))??;
+
+        let mut response = (forwarded.status, forwarded.body).into_response();
+        for name in [
+            header::CONTENT_TYPE,
+            answer::X_REVISION,
+            answer::X_STALENESS,
+            header::RETRY_AFTER,
+        ] {
+            if let Some(value) = forwarded.headers.get(&name) {
+                response.headers_mut().insert(name, value.clone());
             }
-            Ok(Err(refused)) => Err(refused.into()),
-            Err(_) => Err(Error::new(
-                ErrorCode::Timeout,
-                "no directory node answered in time",
-            )),
         }
+        Ok(response)
     }
 }

@@ -46,10 +46,9 @@ impl Segment {
         let start = route.bytes().position(|byte| byte == b'{');
         let start = start.ok_or_else(|| Error::bad_request("path: it names nothing"))?;
         let rest = &uri.path()[start..];
-        let encoded = &rest[..rest
-            .bytes()
-            .position(|byte| byte == b'/')
-            .unwrap_or(rest.len())];
+        let end = rest.bytes().position(|byte| byte == b'/');
+        let encoded = &rest[..end.unwrap_or(rest.len())];
+
         match percent_decode_str(encoded).decode_utf8() {
             // Browsers and proxies remove the segments `.` and `..`, also encoded ones. A tab
             // protects them, and is part of no name.
@@ -141,6 +140,17 @@ pub(crate) fn check_user(field: impl Display, text: &str) -> Result<(), Error> {
     }
 }
 
+/// Checks the id of a directory node.
+pub(crate) fn check_node_id(field: &str, id: u64) -> Result<(), Error> {
+    if id > 0 {
+        Ok(())
+    } else {
+        Err(Error::bad_request(format!(
+            "{field}: 0 is no node id; they begin with 1"
+        )))
+    }
+}
+
 /// Parses a session id in the field `name`.
 pub(crate) fn session(name: &str, id: &str) -> Result<Epoch, Error> {
     let refused = || {
@@ -193,6 +203,7 @@ pub(crate) fn if_match<T: FromStr>(headers: &HeaderMap, what: &str) -> Result<Op
     if text == "*" {
         return Ok(None);
     }
+
     let digits = text
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'))
@@ -211,15 +222,12 @@ pub(crate) fn wait(
     otherwise: Duration,
     limits: &ApiLimits,
 ) -> Result<Duration, Error> {
-    match asked.map_or(otherwise, Duration::from_millis) {
-        wait if wait <= limits.timeout_max => Ok(wait),
-        wait => Err(not_within(
-            "timeout_ms",
-            wait.as_millis(),
-            0,
-            limits.timeout_max.as_millis(),
-        )),
+    let wait = asked.map_or(otherwise, Duration::from_millis);
+    if wait > limits.timeout_max {
+        let max_ms = limits.timeout_max.as_millis();
+        return Err(not_within("timeout_ms", wait.as_millis(), 0, max_ms));
     }
+    Ok(wait)
 }
 
 /// Error for a number outside its limits.
@@ -315,6 +323,7 @@ impl Query {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
+
         let refused = || {
             Error::bad_request(format!(
                 "{name}: {text:?} is not a whole number of milliseconds"

@@ -47,24 +47,25 @@ pub(crate) fn parse_body<'a, T: Deserialize<'a>>(
 ) -> Result<T, Error> {
     let list_bytes_max = (bytes_max + bytes_max / 2).max(LIST_BYTES_MIN);
     let list_bytes_left = Cell::new(Some(list_bytes_max));
-    let fault = Fault {
+    let state = ParseState {
         path: RefCell::default(),
         why: RefCell::default(),
         list_bytes_left,
         unknown: unknown.clone(),
     };
+
     let mut json = serde_json::Deserializer::from_str(body);
     let parsed = T::deserialize(StrictDeserializer {
         inner: &mut json,
-        fault: &fault,
+        state: &state,
     });
     let parsed = parsed.and_then(|parsed| json.end().map(|()| parsed));
 
-    let Some(list_bytes_left) = fault.list_bytes_left.get() else {
+    let Some(list_bytes_left) = state.list_bytes_left.get() else {
         let error = parsed.err().expect("too many entries end the run");
-        return Err(Error::too_large(fault.describe(&error)).beyond("list_entries"));
+        return Err(Error::too_large(state.describe(&error)).with_limit("list_entries"));
     };
-    let parsed = parsed.map_err(|error| Error::bad_request(fault.describe(&error)))?;
+    let parsed = parsed.map_err(|error| Error::bad_request(state.describe(&error)))?;
 
     if let Some(budget) = budget {
         // A handler has each entry twice: as it was parsed, and as a checked value. A name has at
@@ -78,7 +79,7 @@ pub(crate) fn parse_body<'a, T: Deserialize<'a>>(
 /// Rules of a run, and the facts about its first error, collected from the innermost value
 /// outwards.
 #[derive(Debug)]
-struct Fault {
+struct ParseState {
     /// Path to the error through fields and list indices, the innermost first.
     path: RefCell<Vec<Step>>,
     why: RefCell<Option<String>>,
@@ -93,13 +94,13 @@ enum Step {
     Index(usize),
 }
 
-impl Fault {
-    fn is_inside(&self, step: Step) {
+impl ParseState {
+    fn add_to_path(&self, step: Step) {
         self.path.borrow_mut().push(step);
     }
 
     /// Records the reason, unless an inner value has recorded one.
-    fn is_because(&self, why: impl FnOnce() -> String) {
+    fn set_reason(&self, why: impl FnOnce() -> String) {
         self.why.borrow_mut().get_or_insert_with(why);
     }
 
@@ -107,6 +108,7 @@ impl Fault {
         if error.classify() != Category::Data {
             return format!("body: not JSON: {error}");
         }
+
         let why = self.why.into_inner().unwrap_or_else(|| error.to_string());
         let mut path = String::new();
         for step in self.path.into_inner().iter().rev() {
@@ -117,6 +119,7 @@ impl Fault {
             };
             written.expect("writing to a string can't fail");
         }
+
         if path.is_empty() {
             format!("body: {why}")
         } else {
@@ -125,20 +128,20 @@ impl Fault {
     }
 }
 
-/// Deserializer that records errors in `fault`.
+/// Deserializer that records errors in `state`.
 struct StrictDeserializer<'f, D> {
     inner: D,
-    fault: &'f Fault,
+    state: &'f ParseState,
 }
 
 /// Methods that report the expected type if the value has another one.
 macro_rules! expect {
     ($($method:ident: $expected:expr,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            let fault = self.fault;
+            let state = self.state;
             let is_text = matches!(stringify!($method), "deserialize_str" | "deserialize_string");
             let read = if is_text { self.inner.$method(visitor) } else { self.inner.deserialize_any(NoText(visitor)) };
-            read.inspect_err(|_| fault.is_because(|| format!("not {}", $expected)))
+            read.inspect_err(|_| state.set_reason(|| format!("not {}", $expected)))
         }
     )*};
 }
@@ -180,7 +183,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.inner.deserialize_option(NestedVisitor {
             visitor,
-            fault: self.fault,
+            state: self.state,
             fields: None,
         })
     }
@@ -188,7 +191,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.inner.deserialize_any(NestedVisitor {
             visitor,
-            fault: self.fault,
+            state: self.state,
             fields: None,
         })
     }
@@ -201,7 +204,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     ) -> Result<V::Value, D::Error> {
         self.inner.deserialize_any(NestedVisitor {
             visitor,
-            fault: self.fault,
+            state: self.state,
             fields: Some(fields),
         })
     }
@@ -213,10 +216,10 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
         visitor: V,
     ) -> Result<V::Value, D::Error> {
         let words = || format!("not one of `{}`", variants.join("`, `"));
-        let fault = self.fault;
+        let state = self.state;
         self.inner
             .deserialize_enum(name, variants, visitor)
-            .inspect_err(|_| fault.is_because(words))
+            .inspect_err(|_| state.set_reason(words))
     }
 }
 
@@ -250,7 +253,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NoText<V> {
 /// Visitor of a value that contains others.
 struct NestedVisitor<'f, V> {
     visitor: V,
-    fault: &'f Fault,
+    state: &'f ParseState,
     /// Names of the fields, if the value is an object.
     fields: Option<&'static [&'static str]>,
 }
@@ -280,7 +283,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
         self.visitor.visit_some(StrictDeserializer {
             inner,
-            fault: self.fault,
+            state: self.state,
         })
     }
 
@@ -291,7 +294,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
         }
         self.visitor.visit_seq(Items {
             inner,
-            fault: self.fault,
+            state: self.state,
             index: 0,
         })
     }
@@ -302,18 +305,18 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
         };
         self.visitor.visit_map(Fields {
             inner,
-            fault: self.fault,
+            state: self.state,
             fields,
             current: "",
             present: 0,
-            missed: Vec::new(),
+            near_misses: Vec::new(),
         })
     }
 }
 
 struct Items<'f, A> {
     inner: A,
-    fault: &'f Fault,
+    state: &'f ParseState,
     index: usize,
 }
 
@@ -326,19 +329,20 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Items<'_, A> {
     ) -> Result<Option<S::Value>, A::Error> {
         let Self {
             inner,
-            fault,
+            state,
             index,
         } = self;
         let next = inner
-            .next_element_seed(Seed { seed, fault })
-            .inspect_err(|_| fault.is_inside(Step::Index(*index)));
+            .next_element_seed(Seed { seed, state })
+            .inspect_err(|_| state.add_to_path(Step::Index(*index)));
         *index += 1;
+
         if let Ok(Some(_)) = next {
-            fault
+            state
                 .list_bytes_left
                 .update(|left| left?.checked_sub(size_of::<S::Value>()));
-            if fault.list_bytes_left.get().is_none() {
-                fault.is_because(|| {
+            if state.list_bytes_left.get().is_none() {
+                state.set_reason(|| {
                     String::from("the lists of this body have more entries than the route takes")
                 });
                 return Err(A::Error::custom("too many entries"));
@@ -350,20 +354,20 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Items<'_, A> {
 
 struct Fields<'f, A> {
     inner: A,
-    fault: &'f Fault,
+    state: &'f ParseState,
     fields: &'static [&'static str],
     current: &'static str,
     /// One bit for each known field that the object has.
     present: u64,
     /// Known fields with a near miss in the object, each with that miss.
-    missed: Vec<(&'static str, String)>,
+    near_misses: Vec<(&'static str, String)>,
 }
 
 impl<'de, A: MapAccess<'de>> Fields<'_, A> {
     /// Name of the next known field, after skipping the unknown ones.
     fn next_known(&mut self) -> Result<Option<&'static str>, A::Error> {
         let refused = |why: String| {
-            self.fault.is_because(|| why);
+            self.state.set_reason(|| why);
             A::Error::custom("unknown field")
         };
         let bit_of = |name: &str| {
@@ -372,26 +376,30 @@ impl<'de, A: MapAccess<'de>> Fields<'_, A> {
                 .position(|field| *field == name)
                 .map(|at| (at, 1_u64 << at))
         };
+
         while let Some(Name(name)) = self.inner.next_key()? {
             if let Some((at, bit)) = bit_of(&name) {
                 self.present |= bit;
                 return Ok(Some(self.fields[at]));
             }
+
             let meant = self
-                .fault
+                .state
                 .unknown
-                .meet("field", &name, self.fields)
+                .check("field", &name, self.fields)
                 .map_err(refused)?;
-            if let Some(meant) =
-                meant.filter(|meant| self.missed.iter().all(|(known, _)| known != meant))
+            if let Some(meant) = meant
+                && self.near_misses.iter().all(|(known, _)| *known != meant)
             {
-                self.missed
+                self.near_misses
                     .push((meant, spelling::start_of(&name).to_owned()));
             }
             self.inner.next_value::<IgnoredAny>()?;
         }
+
+        // A near miss is an error only if the object lacks the field that it resembles.
         let is_absent = |meant: &str| bit_of(meant).is_some_and(|(_, bit)| self.present & bit == 0);
-        match self.missed.iter().find(|(meant, _)| is_absent(meant)) {
+        match self.near_misses.iter().find(|(meant, _)| is_absent(meant)) {
             Some((_, name)) => Err(refused(spelling::unknown("field", name, self.fields))),
             None => Ok(None),
         }
@@ -416,19 +424,19 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Fields<'_, A> {
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
         let Self {
             inner,
-            fault,
+            state,
             current,
             ..
         } = self;
         inner
-            .next_value_seed(Seed { seed, fault })
-            .inspect_err(|_| fault.is_inside(Step::Field(current)))
+            .next_value_seed(Seed { seed, state })
+            .inspect_err(|_| state.add_to_path(Step::Field(current)))
     }
 }
 
 struct Seed<'f, S> {
     seed: S,
-    fault: &'f Fault,
+    state: &'f ParseState,
 }
 
 impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, S> {
@@ -437,7 +445,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, S> {
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
         self.seed.deserialize(StrictDeserializer {
             inner,
-            fault: self.fault,
+            state: self.state,
         })
     }
 }

@@ -63,27 +63,30 @@ impl Tenant {
 
     /// Checks a user id, and returns its stored form.
     pub(crate) fn user(&self, text: &str) -> Result<Arc<str>, Error> {
-        request::check_user("user", text).map(|()| self.stored(text))
+        request::check_user("user", text)?;
+        Ok(self.stored(text))
     }
 
     /// Like [`Self::user`], for the field `users`.
     pub(crate) fn users(&self, texts: &[String]) -> Result<Vec<Arc<str>>, Error> {
         let user = |(index, text): (usize, &String)| {
-            request::check_user(format_args!("users[{index}]"), text).map(|()| self.stored(text))
+            request::check_user(format_args!("users[{index}]"), text)?;
+            Ok(self.stored(text))
         };
         texts.iter().enumerate().map(user).collect()
     }
 
     /// Checks a topic, and returns its stored form.
     pub(crate) fn topic(&self, text: &str) -> Result<Arc<str>, Error> {
-        request::check_topic("topic", self.app(), text).map(|()| self.stored(text))
+        request::check_topic("topic", self.app(), text)?;
+        Ok(self.stored(text))
     }
 
     /// Like [`Self::topic`], for the field `topics`.
     pub(crate) fn topics(&self, texts: &[String]) -> Result<Vec<Arc<str>>, Error> {
         let topic = |(index, text): (usize, &String)| {
-            request::check_topic(format_args!("topics[{index}]"), self.app(), text)
-                .map(|()| self.stored(text))
+            request::check_topic(format_args!("topics[{index}]"), self.app(), text)?;
+            Ok(self.stored(text))
         };
         texts.iter().enumerate().map(topic).collect()
     }
@@ -110,10 +113,13 @@ impl Tenant {
         let Some(id) = self.app() else {
             return Ok(None);
         };
+
         let known = || api.backend.apps().get(id).cloned();
         if let Some(app) = known() {
             return Ok(Some(app));
         }
+
+        // The app may be newer than the view of this process.
         catch_up(api).await?;
         known()
             .map(Some)
@@ -146,7 +152,9 @@ pub(crate) async fn select(
     parts: &mut Parts,
 ) -> Result<(), Error> {
     let forbidden = |why: String| Err(Error::new(ErrorCode::Forbidden, why));
-    let (own, tenancy) = (&caller.tenant, rule.tenancy);
+    let own = &caller.tenant;
+    let tenancy = rule.tenancy;
+
     match (tenancy, own.app()) {
         (Tenancy::Cluster | Tenancy::AllApps, Some(app)) => {
             return forbidden(format!(
@@ -164,6 +172,7 @@ pub(crate) async fn select(
         (Tenancy::Cluster | Tenancy::Process, _) => return Ok(()),
         (Tenancy::App | Tenancy::AllApps, _) => {}
     }
+
     let tenant = Some(requested(api, parts).await?)
         .filter(Tenant::is_named)
         .unwrap_or_else(|| own.clone());
@@ -174,9 +183,10 @@ pub(crate) async fn select(
                 "the key belongs to the app {app}, and reaches no other one"
             ));
         }
-        None => caller
-            .check_role(Role::Admin)
-            .and_then(|()| caller.check_all())?,
+        None => {
+            caller.check_role(Role::Admin)?;
+            caller.check_all()?;
+        }
     }
 
     if tenancy == Tenancy::App {
@@ -216,6 +226,7 @@ async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
             return Ok(Tenant::default());
         }
     }
+
     let of_headers = parts
         .headers
         .get_all(const { HeaderName::from_static(APP_HEADER) })
@@ -225,6 +236,7 @@ async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
     let Some(id) = ids.next() else {
         return Ok(Tenant::default());
     };
+
     if ids.any(|other| other != id) {
         return Err(Error::bad_request(
             "app, Switchboard-App: they name different apps; send one",

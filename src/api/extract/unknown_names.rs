@@ -36,6 +36,7 @@ impl UnknownNames {
             text.replace([' ', '\t', '"'], "")
                 .eq_ignore_ascii_case("handling=strict")
         });
+
         if is_strict {
             Self::Refused
         } else {
@@ -48,7 +49,7 @@ impl UnknownNames {
     ///
     /// # Errors
     /// A sentence, if the name is refused in any case.
-    pub(crate) fn meet<'k>(
+    pub(crate) fn check<'k>(
         &self,
         kind: &str,
         name: &str,
@@ -59,22 +60,23 @@ impl UnknownNames {
             Self::Ignored => return Ok(None),
             Self::Reported(warnings) => &mut *warnings.lock(),
         };
+
         if warnings.len() < WARNINGS_MAX {
             let warning = format!("unknown {kind} `{}` is ignored", spelling::start_of(name));
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }
         }
+
         Ok(spelling::nearest(name, known))
     }
 
     /// Adds the warnings to an answer.
     pub(crate) fn report(&self, headers: &mut HeaderMap) {
         if let Self::Reported(warnings) = self {
-            warnings
-                .lock()
-                .iter()
-                .for_each(|warning| warn(headers, warning));
+            for warning in warnings.lock().iter() {
+                warn(headers, warning);
+            }
         }
     }
 }
@@ -84,7 +86,7 @@ pub(crate) fn warn(headers: &mut HeaderMap, text: &str) {
     let is_plain = |c: &char| (' '..='~').contains(c) && !['"', '\\'].contains(c);
     let plain: String = text
         .chars()
-        .map(|c| Some(c).filter(is_plain).unwrap_or('?'))
+        .map(|c| if is_plain(&c) { c } else { '?' })
         .collect();
     headers.append(
         WARNING,

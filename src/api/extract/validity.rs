@@ -160,6 +160,7 @@ pub(crate) fn check_expiry(key: &ApiKey) -> Result<(), Error> {
     else {
         return Ok(());
     };
+
     let why = format!(
         "the key {:?} expired at {}",
         scope::bare(&key.name),
@@ -185,11 +186,16 @@ mod tests {
             Role::Push,
             0,
         ));
-        backend.told.lock().unwrap().keys.push(Arc::clone(&key));
+        backend
+            .overrides
+            .lock()
+            .unwrap()
+            .keys
+            .push(Arc::clone(&key));
         let validity = Validity::of(&Caller::new(key));
         assert!(validity.limit(&*backend, async {}).await.is_ok());
 
-        let revoke = async { backend.told.lock().unwrap().keys.clear() };
+        let revoke = async { backend.overrides.lock().unwrap().keys.clear() };
         let refusal = validity.limit(&*backend, revoke).await.unwrap_err();
         assert_eq!(refusal.into_response().status(), 401);
     }

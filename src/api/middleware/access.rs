@@ -36,7 +36,7 @@ use crate::{AccessPolicy, Api, Error, KeyPolicy};
 /// Route that stays available if the process must not answer for the cluster.
 const ABOUT_ITSELF: &str = "/v1/info";
 
-/// Extension of a request that arrived over an authenticated stream between processes. Such a
+/// Extension of a request that arrived over an authenticated link between processes. Such a
 /// request has all rights: the process that sent it has checked its caller.
 #[derive(Debug, Clone, Copy)]
 pub struct TrustedProcess;
@@ -44,7 +44,8 @@ pub struct TrustedProcess;
 /// Applies the rule of the route to every request, and reports control and admin requests to the
 /// audit log.
 pub(crate) async fn check(
-    (api, table): (&Api, &RouteTable),
+    api: &Api,
+    table: &RouteTable,
     routes: Option<&PathRoutes>,
     id: &RequestId,
     request: Request,
@@ -61,15 +62,20 @@ pub(crate) async fn check(
     if let Err(refused) = browsers::check(&api.limits, &parts) {
         return refused.into_response();
     }
+
     if !rule.action.is_empty() {
         parts.extensions.insert(id.clone());
     }
-    let is_needed = !rule.action.is_empty()
+    let needs_segment = !rule.action.is_empty()
         || rule.reach == Reach::Connection
         || api.limits.access.keys != KeyPolicy::Ignored;
-    let segment = (is_needed && route.path.contains('{'))
-        .then(|| Segment::of(route.path, &parts.uri).ok())
-        .flatten();
+    let segment = if needs_segment && route.path.contains('{') {
+        Segment::of(route.path, &parts.uri).ok()
+    } else {
+        None
+    };
+
+    // The audit log also reports refused requests, so no refusal returns early from here on.
     let caller = identify(api, rule, &parts);
     let entry = AuditedRequest::new(
         api,
@@ -78,6 +84,7 @@ pub(crate) async fn check(
         segment.as_ref(),
         &mut parts,
     );
+
     let permitted = match caller {
         Ok(caller) => permit(api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
@@ -89,11 +96,13 @@ pub(crate) async fn check(
             refused.repeatable()
         }
     });
-    let reader = permitted
-        .as_ref()
-        .ok()
-        .filter(|_| rule.access == Access::Role(Role::Read));
-    let reader = reader.map(|caller| caller.tenant.clone());
+
+    // Large answers to reads count against the budget of their app.
+    let reader = match &permitted {
+        Ok(caller) if rule.access == Access::Role(Role::Read) => Some(caller.tenant.clone()),
+        _ => None,
+    };
+
     let answer = permitted.and_then(|caller| {
         check_process(api, &parts)?;
         let unknown = parameters::check(table, route, &parts)?;
@@ -103,11 +112,10 @@ pub(crate) async fn check(
             caller,
             unknown: unknown.clone(),
         });
-        Ok((
-            unknown,
-            handle(api, route, validity, Request::from_parts(parts, body)),
-        ))
+        let response = handle(api, route, validity, Request::from_parts(parts, body));
+        Ok(PendingAnswer { unknown, response })
     });
+
     let response = match entry {
         Some(entry) => Box::pin(entry.report(api.clone(), run(answer))).await,
         None => run(answer).await,
@@ -128,7 +136,7 @@ fn handle(
 ) -> BoxFuture<'static, Response> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let answer = (route.handler)(request, api.clone());
-    if !validity.can_end() || route.rule.minds_its_end {
+    if !validity.can_end() || route.rule.checks_validity {
         return answer;
     }
 
@@ -157,13 +165,20 @@ fn check_process(api: &Api, parts: &Parts) -> Result<(), Error> {
     Ok(())
 }
 
+/// Handler of an admitted request, and the warnings that it collects for its answer.
+struct PendingAnswer {
+    unknown: UnknownNames,
+    response: BoxFuture<'static, Response>,
+}
+
 /// Waits for the handler of a request, unless the request is refused.
-async fn run(answer: Result<(UnknownNames, BoxFuture<'static, Response>), Error>) -> Response {
-    let (unknown, answer) = match answer {
+async fn run(answer: Result<PendingAnswer, Error>) -> Response {
+    let PendingAnswer { unknown, response } = match answer {
         Ok(admitted) => admitted,
         Err(refused) => return refused.into_response(),
     };
-    let mut response = answer.await;
+
+    let mut response = response.await;
     unknown.report(response.headers_mut());
     response
 }
@@ -184,6 +199,7 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
     if is_open || keys == KeyPolicy::Ignored || parts.extensions.get::<TrustedProcess>().is_some() {
         return Ok(Caller::default());
     }
+
     let key = credentials::key_of(&parts.headers)
         .and_then(|text| credentials::find(&*api.backend, text, rule.serves_recovery));
     match key {
@@ -205,6 +221,7 @@ async fn permit(
     if let Access::Role(role) = rule.access {
         caller.check_role(role)?;
     }
+
     tenant::select(api, rule, &mut caller, parts).await?;
     if let Some(target) = parts.extensions.get::<AuditTarget>() {
         target.set_app(&caller.tenant);
@@ -216,25 +233,25 @@ async fn permit(
         let _ = api.backend.view().refresh(LINEARIZE_MAX).await;
     }
 
-    check_reach(api, rule, &caller, segment)
-        .await
-        .map(|()| caller)
+    check_reach(api, rule, &caller, segment).await?;
+    Ok(caller)
 }
 
 /// Counts one request against the rate limit of the caller's key.
 pub(crate) fn check_rate(api: &Api, caller: &Caller) -> Result<(), Error> {
-    let Some(key) = caller
-        .key()
-        .filter(|key| !api.rates.take(&key.hash, key.rate_per_s, 1))
-    else {
+    let Some(key) = caller.key() else {
         return Ok(());
     };
+    if api.rates.take(&key.hash, key.rate_per_s, 1) {
+        return Ok(());
+    }
+
     let name = scope::bare(&key.name);
     let why = format!(
         "the key {name:?} may send {} requests a second to this process",
         key.rate_per_s
     );
-    Err(Error::new(ErrorCode::RateLimited, why).beyond("rate_per_second"))
+    Err(Error::new(ErrorCode::RateLimited, why).with_limit("rate_per_second"))
 }
 
 async fn check_reach(

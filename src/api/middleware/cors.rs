@@ -11,13 +11,14 @@ use crate::Origin;
 use crate::answer::{X_REVISION, X_STALENESS};
 
 /// Time for which browsers cache the permission. Chromium limits it to this value.
-const REMEMBERED: Duration = Duration::from_secs(2 * 60 * 60);
+const MAX_AGE: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// Creates the CORS layer; `None` without configured origins.
 pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;
     }
+
     let layer = CorsLayer::new()
         .allow_methods([
             Method::GET,
@@ -35,7 +36,8 @@ pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
             header::RETRY_AFTER,
             header::WARNING,
         ])
-        .max_age(REMEMBERED);
+        .max_age(MAX_AGE);
+
     let one = |origin: &Origin| match origin {
         Origin::Any => None,
         Origin::One(value) => Some(value.clone()),

@@ -31,8 +31,12 @@ pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: 
     observation.end(&api, next.run(request).await)
 }
 
-/// Method, path and caller of a request.
-type Logged = (Method, Option<String>, Option<SocketAddr>);
+/// Facts for the log line of a request.
+struct LogFields {
+    method: Method,
+    path: Option<String>,
+    from: Option<SocketAddr>,
+}
 
 /// Request that is being answered.
 pub(crate) struct Observation<'r> {
@@ -42,18 +46,21 @@ pub(crate) struct Observation<'r> {
     trace: Option<Arc<Trace>>,
     route: Option<&'r str>,
     /// `None` if requests are not logged.
-    logged: Option<Box<Logged>>,
+    logged: Option<Box<LogFields>>,
     _share: Option<BodyShare>,
 }
 
 impl<'r> Observation<'r> {
     pub(crate) fn begin(api: &Api, route: Option<&'r str>, request: &mut Request) -> Self {
-        let (began, id) = (Instant::now(), RequestId(request_id(request.headers())));
+        let began = Instant::now();
+        let id = RequestId(request_id(request.headers()));
+
         let trace = trace::of_headers(request.headers())
             .map(|trace| Arc::new(trace.or_request_id(id.text())));
         if let Some(trace) = &trace {
             request.extensions_mut().insert(Arc::clone(trace));
         }
+
         let logged = tracing::enabled!(tracing::Level::DEBUG).then(|| {
             // Without the query, which may contain secrets. So may a path without a route: anything
             // can be pasted into a URL by mistake.
@@ -62,8 +69,10 @@ impl<'r> Observation<'r> {
                 .extensions()
                 .get::<ConnectInfo<SocketAddr>>()
                 .map(|info| info.0);
-            Box::new((request.method().clone(), path, from))
+            let method = request.method().clone();
+            Box::new(LogFields { method, path, from })
         });
+
         Self {
             began,
             id,
@@ -76,7 +85,9 @@ impl<'r> Observation<'r> {
 
     pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {
         let route = self.route.unwrap_or(NO_ROUTE);
-        let (status, took) = (response.status().as_u16(), self.began.elapsed());
+        let status = response.status().as_u16();
+        let took = self.began.elapsed();
+
         api.metrics.http_request(route, status, took);
         if let Some(Error {
             limit: Some(limit), ..
@@ -84,16 +95,16 @@ impl<'r> Observation<'r> {
         {
             telemetry::limit_exceeded(&api.process, limit);
         }
-        if let Some((method, path, from)) = self.logged.as_deref() {
-            let (request_id, trace_id) = (
-                self.id.text(),
-                self.trace.as_deref().and_then(Trace::trace_id),
-            );
+
+        if let Some(LogFields { method, path, from }) = self.logged.as_deref() {
+            let request_id = self.id.text();
+            let trace_id = self.trace.as_deref().and_then(Trace::trace_id);
             tracing::debug!(%method, path, route, status, ?took, ?from, request_id, trace_id, "request");
         }
         if let Some(trace) = &self.trace {
             log_hop!(API_LOG, trace, route, status, ?took, "answered a request");
         }
+
         response.headers_mut().insert(X_REQUEST_ID, self.id.0);
         instruct_proxies(&mut response);
         response
@@ -106,6 +117,7 @@ impl<'r> Observation<'r> {
 fn instruct_proxies(response: &mut Response) {
     const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
     let is_stream = response.body().size_hint().exact().is_none();
+
     let headers = response.headers_mut();
     if !headers.contains_key(header::ETAG) {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -117,12 +129,10 @@ fn instruct_proxies(response: &mut Response) {
 
 /// Request id of the caller if it consists of visible ASCII characters, otherwise a new one.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
-    match headers
-        .get(X_REQUEST_ID)
-        .filter(|id| is_request_id(id.as_bytes()))
+    if let Some(id) = headers.get(X_REQUEST_ID)
+        && is_request_id(id.as_bytes())
     {
-        Some(id) => id.clone(),
-        None => HeaderValue::from_maybe_shared(Bytes::from(random::nonce()))
-            .expect("letters and digits"),
+        return id.clone();
     }
+    HeaderValue::from_maybe_shared(Bytes::from(random::nonce())).expect("letters and digits")
 }

@@ -22,31 +22,31 @@ pub(super) fn check(
     request: &Parts,
 ) -> Result<UnknownNames, Error> {
     let unknown = UnknownNames::of(&request.headers);
-    if request.uri.query().is_some() && !is_goim_path(route.path) {
-        let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let takes_app = route.rule.takes_app() && request.extensions.get::<IgnoredApp>().is_none();
-        let (query, own) = (
-            Query::of(&request.uri),
-            route.query().collect::<Names<'_>>(),
-        );
-        let names: Names<'_> = query
-            .pairs()
-            .map(|(name, _)| name)
-            .filter(|name| !takes_app || *name != "app")
-            .collect();
-        let known = if is_read { &*table.of_reads } else { &*own };
-        check_names(&names, known, &unknown)
-            .map_err(|why| Error::bad_request(format!("query: {why}")))?;
+    if request.uri.query().is_none() || is_goim_path(route.path) {
+        return Ok(unknown);
     }
+
+    let takes_app = route.rule.takes_app() && request.extensions.get::<IgnoredApp>().is_none();
+    let query = Query::of(&request.uri);
+    let names: Names<'_> = query
+        .pairs()
+        .map(|(name, _)| name)
+        .filter(|name| !takes_app || *name != "app")
+        .collect();
+
+    let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    let own: Names<'_> = route.query().collect();
+    let known = if is_read { &*table.of_reads } else { &*own };
+
+    check_names(&names, known, &unknown)
+        .map_err(|why| Error::bad_request(format!("query: {why}")))?;
     Ok(unknown)
 }
 
 fn check_names(names: &[&str], known: &[&str], unknown: &UnknownNames) -> Result<(), String> {
     for name in names.iter().filter(|name| !known.contains(name)) {
-        if unknown
-            .meet("parameter", name, known)?
-            .is_some_and(|meant| !names.contains(&meant))
-        {
+        let meant = unknown.check("parameter", name, known)?;
+        if meant.is_some_and(|meant| !names.contains(&meant)) {
             return Err(spelling::unknown("parameter", name, known));
         }
     }
@@ -75,7 +75,8 @@ mod tests {
             .unwrap()
             .query()
             .collect();
-        let (of_delete, of_reads) = (&*of_delete, &*table.of_reads);
+        let of_delete = &*of_delete;
+        let of_reads = &*table.of_reads;
         assert_eq!(check(&["code", "cod", "trace"], of_delete), Ok(()));
         assert_eq!(
             check(&["cod"], of_delete).unwrap_err(),

@@ -36,6 +36,7 @@ fn usual_spelling(uri: &Uri) -> Option<Uri> {
     if path == uri.path() {
         return None;
     }
+
     let target = match uri.query() {
         Some(query) => format!("{path}?{query}"),
         None => path,
@@ -48,23 +49,25 @@ fn usual_spelling(uri: &Uri) -> Option<Uri> {
 /// Decodes the characters that need no encoding in a path. Slashes, percent signs and similar
 /// characters stay encoded, because they are part of names.
 fn decode(path: &str) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(byte);
+
     let mut decoded = String::with_capacity(path.len());
     let mut rest = path;
     while let Some(at) = rest.find('%') {
         decoded.push_str(&rest[..at]);
+
         let escape = rest.get(at..at + 3).unwrap_or(&rest[at..]);
         let byte = escape
             .get(1..)
             .and_then(|digits| u8::from_str_radix(digits, 16).ok())
             .filter(|_| escape.len() == 3);
-        match byte
-            .filter(|byte| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(byte))
-        {
+        match byte.filter(is_plain) {
             Some(byte) => decoded.push(byte.into()),
             None => decoded.push_str(escape),
         }
         rest = &rest[at + escape.len()..];
     }
+
     decoded + rest
 }
 

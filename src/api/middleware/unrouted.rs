@@ -10,14 +10,12 @@ use crate::route::{PathRoutes, RouteTable};
 use crate::rule::is_goim_path;
 
 pub(crate) fn no_path(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
-    match is_goim_path(uri.path()) {
-        true => as_goim(table, method, uri),
-        false => Error::new(
-            ErrorCode::NotFound,
-            format!("there is no route {}", uri.path()),
-        )
-        .into_response(),
+    if is_goim_path(uri.path()) {
+        return as_goim(table, method, uri);
     }
+
+    let why = format!("there is no route {}", uri.path());
+    Error::new(ErrorCode::NotFound, why).into_response()
 }
 
 pub(crate) fn no_method(
@@ -26,9 +24,10 @@ pub(crate) fn no_method(
     Parts { method, uri, .. }: &Parts,
 ) -> Response {
     let allowed = [(header::ALLOW, routes.allowed())];
-    match is_goim_path(uri.path()) {
-        true => (allowed, as_goim(table, method, uri)).into_response(),
-        false => (allowed, Error::no_method(method, uri)).into_response(),
+    if is_goim_path(uri.path()) {
+        (allowed, as_goim(table, method, uri)).into_response()
+    } else {
+        (allowed, Error::no_method(method, uri)).into_response()
     }
 }
 
@@ -41,13 +40,10 @@ fn as_goim(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
             .is_some_and(|routes| routes.with(method).is_some())
     };
     let Some(path) = uri.path().strip_suffix('/').filter(is_route) else {
-        return (
-            StatusCode::NOT_FOUND,
-            [(header::CONTENT_TYPE, "text/plain")],
-            "404 page not found",
-        )
-            .into_response();
+        let headers = [(header::CONTENT_TYPE, "text/plain")];
+        return (StatusCode::NOT_FOUND, headers, "404 page not found").into_response();
     };
+
     // After a 301, clients would send a POST as a GET.
     let status = match *method {
         Method::GET => StatusCode::MOVED_PERMANENTLY,

@@ -27,10 +27,12 @@ pub(super) fn response(
     let is_enveloped = is_for_goim && !is_of_listener;
     let codes: Vec<Value> = failures.iter().map(|failure| json!(failure.code)).collect();
     let name = name(failures[0].status, &codes, is_enveloped);
+
     if !components.responses.contains_key(&name) {
-        let body = match is_enveloped {
-            true => components.schemas.answer::<EnvelopedError>(),
-            false => components.schemas.answer::<ErrorBody>(),
+        let body = if is_enveloped {
+            components.schemas.answer::<EnvelopedError>()
+        } else {
+            components.schemas.answer::<ErrorBody>()
         };
         let code = json!({"properties": {"error": {"properties": {"code": {"enum": codes}}}}});
         let mut content = json!({"application/json": {"schema": {"allOf": [body, code]}}});
@@ -38,6 +40,7 @@ pub(super) fn response(
             // goim's messages about arguments have no content type of their own.
             content["text/plain"] = json!({"schema": {"type": "string"}});
         }
+
         let meanings: Vec<&str> = failures.iter().map(|failure| failure.meaning).collect();
         let mut response = json!({"description": meanings.join(" ")});
         // The parser of requests refuses some of them without a body.
@@ -50,6 +53,7 @@ pub(super) fn response(
         }
         components.responses.insert(name.clone(), response);
     }
+
     json!({"$ref": format!("#/components/responses/{name}")})
 }
 

@@ -37,6 +37,7 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             json!({"items": text(1, USER_BYTES_MAX), "maxItems": most}),
         )
     };
+
     match schema {
         "PushBody" => limits_of_pushes(limits),
         "PushItem" => [
@@ -118,10 +119,8 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
 /// Limits of the fields in a body of a custom gateway.
 fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
     let of_gateway = || {
-        let (shortest, longest) = (
-            lease::LEASES.start().as_millis(),
-            lease::LEASES.end().as_millis(),
-        );
+        let shortest = lease::LEASES.start().as_millis();
+        let longest = lease::LEASES.end().as_millis();
         vec![
             ("gateway", name()),
             ("nonce", name()),
@@ -133,6 +132,7 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
         ]
     };
     let ops = ("ops", json!({"maxItems": BATCH_OPS_MAX}));
+
     match schema {
         "OpenSessionBody" => [of_gateway(), vec![("attempt", json!({"minimum": 1}))]].concat(),
         "SyncBody" => [of_gateway(), vec![ops]].concat(),
@@ -163,8 +163,10 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
 fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
     let within =
         |range: RangeInclusive<u32>| json!({"minimum": range.start(), "maximum": range.end()});
-    let word = |bytes_max: usize| json!({"maxLength": bytes_max, "pattern": "^[A-Za-z0-9_-][A-Za-z0-9_.-]*$"});
+    let pattern = "^[A-Za-z0-9_-][A-Za-z0-9_.-]*$";
+    let word = |bytes_max: usize| json!({"maxLength": bytes_max, "pattern": pattern});
     let secret = ("secret", text(1, APP_SECRET_BYTES_MAX));
+
     match schema {
         "AppBody" => vec![
             ("id", word(APP_ID_BYTES_MAX)),
@@ -193,8 +195,12 @@ fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
 
 /// Limits of the fields in a body that changes a message rule or the store.
 fn limits_of_rules(schema: &str) -> Vec<(&'static str, Value)> {
-    let within = |range: RangeInclusive<u32>, default: u32| json!({"minimum": range.start(), "maximum": range.end(), "default": default});
+    let within = |range: RangeInclusive<u32>, default: u32| {
+        let (min, max) = range.into_inner();
+        json!({"minimum": min, "maximum": max, "default": default})
+    };
     let patterns = || json!({"items": text(1, USER_BYTES_MAX), "maxItems": KEY_PATTERNS_MAX});
+
     match schema {
         "MessageRuleBody" => vec![
             ("topics", patterns()),
@@ -265,6 +271,7 @@ pub(super) fn apply(schemas: &mut Map<String, Value>, limits: &ApiLimits) {
             values_of_answers(name),
         ]
         .concat();
+
         for (field, limit) in of_fields {
             let property = &mut schema["properties"][field];
             assert!(!property.is_null(), "{name} has no field {field}");
@@ -281,6 +288,7 @@ fn add(property: &mut Value, limit: Value) {
     let (Value::Object(property), Value::Object(limit)) = (property, limit) else {
         return;
     };
+
     let can_be_null = property
         .get("type")
         .is_some_and(|kinds| kinds.as_array().is_some());
@@ -288,7 +296,10 @@ fn add(property: &mut Value, limit: Value) {
         if key == "type" && property.contains_key("type") {
             continue;
         }
-        if let (true, "enum", Value::Array(words)) = (can_be_null, &*key, &mut value) {
+        if can_be_null
+            && key == "enum"
+            && let Value::Array(words) = &mut value
+        {
             words.push(Value::Null);
         }
         property.insert(key, value);

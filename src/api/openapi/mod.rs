@@ -34,6 +34,7 @@ pub(crate) fn description(groups: &[Group], limits: &ApiLimits) -> Value {
         schemas: Schemas::default(),
         responses: Map::new(),
     };
+
     let mut paths = Map::new();
     for group in groups {
         for operation in group.routes() {
@@ -42,6 +43,7 @@ pub(crate) fn description(groups: &[Group], limits: &ApiLimits) -> Value {
                 operation.describe(group.name, &mut components);
         }
     }
+
     let tags: Vec<Value> = groups
         .iter()
         .map(|group| json!({"name": group.name, "description": group.description}))
@@ -49,6 +51,7 @@ pub(crate) fn description(groups: &[Group], limits: &ApiLimits) -> Value {
     let Components {
         schemas, responses, ..
     } = components;
+
     json!({
         "openapi": "3.1.0",
         "info": {

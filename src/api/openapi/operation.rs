@@ -27,6 +27,7 @@ impl Route {
         if role == "none" {
             operation["security"] = json!([]);
         }
+
         let app = self.rule.takes_app().then_some(&parameter::APP);
         let parameters = self.parameters().chain(app);
         let parameters: Vec<Value> = parameters
@@ -35,6 +36,7 @@ impl Route {
         if !parameters.is_empty() {
             operation["parameters"] = json!(parameters);
         }
+
         if let Some(body) = &self.body {
             operation["requestBody"] = body.describe(components);
         }
@@ -42,16 +44,12 @@ impl Route {
     }
 
     fn responses(&self, components: &mut Components<'_>) -> Value {
-        let mut responses: Map<String, Value> = self
-            .answers
-            .iter()
-            .map(|answer| {
-                (
-                    answer.status.to_string(),
-                    answer.describe(self.path, components),
-                )
-            })
-            .collect();
+        let mut responses = Map::new();
+        for answer in self.answers {
+            let described = answer.describe(self.path, components);
+            responses.insert(answer.status.to_string(), described);
+        }
+
         let mut failures: BTreeMap<u16, Vec<Failure>> = BTreeMap::new();
         for failure in self.all_failures(components.limits) {
             let of_status = failures.entry(failure.status).or_default();
@@ -59,6 +57,7 @@ impl Route {
                 of_status.push(failure);
             }
         }
+
         for (status, failures) in failures {
             let mut response = response(&failures, is_goim_path(self.path), components);
             if self.rule.access == Access::Pusher
@@ -71,6 +70,7 @@ impl Route {
             }
             responses.entry(status.to_string()).or_insert(response);
         }
+
         responses.into()
     }
 
@@ -81,6 +81,7 @@ impl Route {
             failure::LARGE_HEADERS,
             failure::BAD_REQUEST,
         ];
+
         if role(self.rule.access, limits) != "none" {
             all.extend([
                 failure::UNAUTHORIZED,
@@ -93,7 +94,9 @@ impl Route {
         }
         if let Some(body) = &self.body {
             all.extend([failure::LATE_BODY, failure::TOO_LARGE]);
-            all.extend(body.schema.map(|_| failure::COMPRESSED));
+            if body.schema.is_some() {
+                all.push(failure::COMPRESSED);
+            }
         }
         if self.rule.takes_app() {
             all.push(failure::NOT_FOUND);
@@ -101,6 +104,7 @@ impl Route {
         if self.path.starts_with("/v1/") {
             all.push(failure::UNAVAILABLE);
         }
+
         all.extend(self.failures);
         all
     }
@@ -131,13 +135,15 @@ fn plain_schema(media_type: &str) -> Value {
 impl Content {
     fn describe(&self, components: &mut Components<'_>) -> Value {
         let Some(schema) = self.schema else {
-            return json!({"required": self.is_required, "content": {BYTES: {"schema": plain_schema(BYTES)}}});
+            let content = json!({"schema": plain_schema(BYTES)});
+            return json!({"required": self.is_required, "content": {BYTES: content}});
         };
         debug_assert_eq!(
             (self.parse)(self.example),
             Ok(()),
             "handlers accept the example"
         );
+
         let example: Value = serde_json::from_str(self.example).expect("an example is JSON");
         let content = json!({"schema": components.schemas.add(schema), "example": example});
         json!({"required": self.is_required, "content": {JSON: content}})
@@ -148,23 +154,15 @@ impl Success {
     fn describe(&self, path: &str, components: &mut Components<'_>) -> Value {
         let mut answer = json!({"description": self.description});
         if path.starts_with("/v1/") {
-            let header = |name: &str| {
-                (
-                    name.to_owned(),
-                    json!({"$ref": format!("#/components/headers/{name}")}),
-                )
-            };
-            answer["headers"] = Map::from_iter(["X-Revision", "X-Staleness-Ms"].map(header)).into();
+            for name in ["X-Revision", "X-Staleness-Ms"] {
+                answer["headers"][name] = json!({"$ref": format!("#/components/headers/{name}")});
+            }
         }
+
         let schema = self.schema.map(|schema| components.schemas.add(schema));
-        if !self.media_types.is_empty() {
-            let of_type = |name: &&str| {
-                (
-                    (*name).to_owned(),
-                    json!({"schema": schema.clone().unwrap_or_else(|| plain_schema(name))}),
-                )
-            };
-            answer["content"] = Map::from_iter(self.media_types.iter().map(of_type)).into();
+        for &media_type in self.media_types {
+            let schema = schema.clone().unwrap_or_else(|| plain_schema(media_type));
+            answer["content"][media_type] = json!({"schema": schema});
         }
         answer
     }

@@ -65,22 +65,22 @@ impl Schemas {
 
     /// All schemas by name.
     pub(super) fn finish(mut self, limits: &ApiLimits) -> Map<String, Value> {
-        let (mut requests, mut answers) = (
-            self.requests.take_definitions(true),
-            self.answers.take_definitions(true),
-        );
+        let mut requests = self.requests.take_definitions(true);
+        let mut answers = self.answers.take_definitions(true);
         for (schema, field, description) in LATER_FIELDS {
             answers[schema]["properties"][field] =
                 json!({"description": description, "type": "string"});
         }
+
         limits::apply(&mut requests, limits);
         limits::apply(&mut answers, limits);
-        requests
-            .values_mut()
-            .for_each(|schema| visit(schema, &allow_unknown_fields));
-        answers
-            .values_mut()
-            .for_each(|schema| visit(schema, &tell_no_null));
+        for schema in requests.values_mut() {
+            visit(schema, &allow_unknown_fields);
+        }
+        for schema in answers.values_mut() {
+            visit(schema, &remove_optional_nulls);
+        }
+
         for (name, schema) in answers {
             let same = requests
                 .entry(name.clone())
@@ -90,15 +90,12 @@ impl Schemas {
                 "requests and answers have different types with the name {name}"
             );
         }
-        requests
-            .values_mut()
-            .for_each(|schema| visit(schema, &plain_text));
-        requests
-            .values_mut()
-            .for_each(|schema| visit(schema, &list_words));
-        requests
-            .values_mut()
-            .for_each(|schema| visit(schema, &omit_default));
+
+        for schema in requests.values_mut() {
+            visit(schema, &plain_text);
+            visit(schema, &list_words);
+            visit(schema, &omit_default);
+        }
         requests
     }
 }
@@ -108,9 +105,15 @@ fn visit(schema: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
     match schema {
         Value::Object(fields) => {
             change(fields);
-            fields.values_mut().for_each(|field| visit(field, change));
+            for field in fields.values_mut() {
+                visit(field, change);
+            }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| visit(item, change)),
+        Value::Array(items) => {
+            for item in items {
+                visit(item, change);
+            }
+        }
         _ => {}
     }
 }
@@ -123,7 +126,7 @@ fn allow_unknown_fields(schema: &mut Map<String, Value>) {
 }
 
 /// An answer leaves out a field without a value, unless the field is required.
-fn tell_no_null(schema: &mut Map<String, Value>) {
+fn remove_optional_nulls(schema: &mut Map<String, Value>) {
     let required = schema
         .get("required")
         .and_then(Value::as_array)
@@ -132,6 +135,7 @@ fn tell_no_null(schema: &mut Map<String, Value>) {
     let Some(Value::Object(properties)) = schema.get_mut("properties") else {
         return;
     };
+
     for (_, property) in properties
         .iter_mut()
         .filter(|(name, _)| !required.contains(&json!(name)))
@@ -139,6 +143,7 @@ fn tell_no_null(schema: &mut Map<String, Value>) {
         let Some(property) = property.as_object_mut() else {
             continue;
         };
+
         let is_null =
             |schema: &Value| *schema == json!("null") || *schema == json!({"type": "null"});
         for variants in ["type", "anyOf"] {
@@ -149,9 +154,10 @@ fn tell_no_null(schema: &mut Map<String, Value>) {
             if let [only] = &kinds[..] {
                 let only = only.clone();
                 property.remove(variants);
-                match only {
-                    Value::Object(only) => property.extend(only),
-                    kind => drop(property.insert(variants.to_owned(), kind)),
+                if let Value::Object(fields) = only {
+                    property.extend(fields);
+                } else {
+                    property.insert(variants.to_owned(), only);
                 }
             }
         }
@@ -168,8 +174,10 @@ fn list_words(schema: &mut Map<String, Value>) {
         .map(|variant| variant.get("const").cloned())
         .collect();
     let Some(words) = words else { return };
+
     let meaning = |variant: &Value| {
-        let (word, meaning) = (variant["const"].as_str()?, variant["description"].as_str()?);
+        let word = variant["const"].as_str()?;
+        let meaning = variant["description"].as_str()?;
         Some(format!("\n- `{word}`: {meaning}"))
     };
     let meanings: String = variants.iter().filter_map(meaning).collect();
@@ -178,6 +186,7 @@ fn list_words(schema: &mut Map<String, Value>) {
         .and_then(Value::as_str)
         .unwrap_or_default();
     let description = format!("{description}\n{meanings}");
+
     schema.remove("oneOf");
     schema.extend([
         ("type".to_owned(), json!("string")),

@@ -30,26 +30,22 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) async fn remember(backend: &dyn Backend, pushes: &[PushRequest]) {
     let mut last = BTreeMap::new();
     // A message for some devices is not for every new subscriber.
-    for PushRequest {
-        target, message, ..
-    } in pushes.iter().filter(|push| push.devices.is_empty())
-    {
-        if let Target::Topic(topic) = target
+    for push in pushes.iter().filter(|push| push.devices.is_empty()) {
+        if let Target::Topic(topic) = &push.target
             && let (Some(_), channel) = scope::split(topic)
             && is_cache(channel)
         {
-            last.insert(
-                topic,
-                CachedEvent {
-                    message: message.as_text(),
-                    at_ms: clock::wall_ms(),
-                },
-            );
+            let event = CachedEvent {
+                message: push.message.as_text(),
+                at_ms: clock::wall_ms(),
+            };
+            last.insert(topic, event);
         }
     }
     if last.is_empty() {
         return;
     }
+
     let stores: Vec<_> = last
         .into_iter()
         .map(|(topic, event)| ask(backend, topic, Some(event)))
@@ -71,6 +67,7 @@ async fn ask(
     topic: &Arc<str>,
     store: Option<CachedEvent>,
 ) -> Option<CachedEvent> {
+    // Rendezvous hashing: all processes that know the same gateways choose the same holders.
     let mut gateways = backend.view().sessions().value;
     gateways.retain(|(_, session, _)| session.addresses.peer.is_some());
     gateways.sort_by_cached_key(|(_, session, _)| {
@@ -78,6 +75,7 @@ async fn ask(
             .chain_update(&*session.gateway)
             .finalize()
     });
+
     let ask = GatewayAsk::LastEvent {
         topic: Arc::clone(topic),
         store,
@@ -87,6 +85,7 @@ async fn ask(
         holders
             .map(|(epoch, session, _)| backend.ask_gateway(*epoch, session, ask.clone(), TIMEOUT)),
     );
+
     let event = |answer| {
         if let Some(GatewayAnswer::LastEvent(event)) = answer {
             event

@@ -19,37 +19,29 @@ pub async fn subscribers(
     topics: &[Arc<str>],
     within: Duration,
 ) -> Vec<Option<u64>> {
+    let found = TopicSessions::find_all(backend.view(), topics, Need::Recurring).await;
     let mut gateways = BTreeMap::new();
-    for (position, found) in TopicSessions::find_all(backend.view(), topics, Need::Recurring)
-        .await
-        .into_iter()
-        .enumerate()
-    {
-        for (epoch, session) in found.sessions {
-            gateways
+    for (position, of_topic) in found.into_iter().enumerate() {
+        for (epoch, session) in of_topic.sessions {
+            let (_, positions) = gateways
                 .entry(epoch)
-                .or_insert_with(|| (session, Vec::new()))
-                .1
-                .push(position);
+                .or_insert_with(|| (session, Vec::new()));
+            positions.push(position);
         }
     }
+
     let mut queries = Vec::new();
     for (epoch, (session, positions)) in &gateways {
         for positions in positions.chunks(TOPICS_MAX) {
-            let ask = GatewayAsk::Counts(
-                positions
-                    .iter()
-                    .map(|position| Arc::clone(&topics[*position]))
-                    .collect(),
-            );
+            let names = positions.iter().map(|at| Arc::clone(&topics[*at]));
+            let ask = GatewayAsk::Counts(names.collect());
             queries.push(async move {
-                (
-                    positions,
-                    backend.ask_gateway(*epoch, session, ask, within).await,
-                )
+                let answer = backend.ask_gateway(*epoch, session, ask, within).await;
+                (positions, answer)
             });
         }
     }
+
     let mut sums = vec![Some(0_u64); topics.len()];
     for (positions, answer) in join_all(queries).await {
         let counts = if let Some(GatewayAnswer::Counts(counts)) = answer {

@@ -41,6 +41,7 @@ impl ChannelEvent<'_> {
                 (Target::Topic(Arc::clone(&topic)), Some(topic))
             }
         };
+
         // Clients of our own protocol, and earlier releases, see the sender in the id.
         let suffix = self
             .sender
@@ -59,6 +60,7 @@ impl ChannelEvent<'_> {
             pusher_origin: Some(PusherOrigin::Service),
             ..Message::default()
         };
+
         PushRequest {
             except: self.except.into_iter().collect(),
             ..PushRequest::new(target, message)
@@ -71,24 +73,23 @@ pub fn payload(data: &str) -> Payload {
     let is_structure = data.starts_with(['{', '['])
         && data.ends_with(['}', ']'])
         && serde_json::from_str::<IgnoredAny>(data).is_ok();
-    Payload::Json(
-        if is_structure {
-            data.to_owned()
-        } else {
-            serde_json::Value::from(data).to_string()
-        }
-        .into(),
-    )
+    let json = if is_structure {
+        data.to_owned()
+    } else {
+        serde_json::Value::from(data).to_string()
+    };
+    Payload::Json(json.into())
 }
 
 /// Data of an event for a JSON value: the contents of a string, and any other value as its text.
 /// The inverse of [`payload`].
 pub fn text_of(json: &str) -> Cow<'_, str> {
-    let contents = json
-        .starts_with('"')
-        .then(|| serde_json::from_str(json).ok())
-        .flatten();
-    contents.map_or(Cow::Borrowed(json), Cow::Owned)
+    if json.starts_with('"')
+        && let Ok(contents) = serde_json::from_str(json)
+    {
+        return Cow::Owned(contents);
+    }
+    Cow::Borrowed(json)
 }
 
 /// Sends events in order. Returns when the gateways that answer have queued them.
@@ -98,12 +99,14 @@ pub fn text_of(json: &str) -> Cow<'_, str> {
 /// directory can't say whether there are subscribers.
 pub async fn publish(backend: &dyn Backend, pushes: Vec<PushRequest>) -> Result<(), PushRefused> {
     let results = backend.push(&pushes).await;
+
     if let Some(Err(refused)) = results
         .iter()
         .find(|result| matches!(result, Err(PushRefused::NotStored(_))))
     {
         return Err(refused.clone());
     }
+
     let is_unknown =
         |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
     if results.iter().all(is_unknown) {

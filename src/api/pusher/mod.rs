@@ -35,6 +35,7 @@ pub async fn find_app(
     if let Some(app) = select(&backend.apps()).filter(|app| has_caught_up && app.settings.enabled) {
         return Ok(Some(app));
     }
+
     backend.view().linearize().await?;
     Ok(select(&backend.apps()))
 }

@@ -37,6 +37,7 @@ impl<'a> ChannelKind<'a> {
         if let Some(user) = name.strip_prefix(USER_CHANNEL).filter(|user| is_user(user)) {
             return Ok(Self::User(user));
         }
+
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-=@,.;".contains(&byte);
         if !(1..=CHANNEL_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
             let shown = &name[..name.floor_char_boundary(CHANNEL_BYTES_MAX)];
@@ -44,6 +45,7 @@ impl<'a> ChannelKind<'a> {
                 "Invalid channel name {shown:?}: it has 1 to {CHANNEL_BYTES_MAX} of the characters A-Z a-z 0-9 _ - = @ , . ;"
             ));
         }
+
         let kinds = [
             ("private-encrypted-", Self::Encrypted),
             ("private-", Self::Private),
@@ -109,12 +111,12 @@ pub fn connection_of(socket_id: &str) -> Result<Option<ConnectionId>, String> {
         .split_once('.')
         .filter(|(epoch, rest)| is_number(epoch) && is_number(rest))
         .ok_or("Invalid socket_id: it has the form 123.456")?;
+
     let serial = &rest[..rest.len().saturating_sub(RANDOM_DIGITS)];
-    Ok(epoch
-        .parse()
-        .ok()
-        .zip(serial.parse().ok())
-        .map(|(epoch, serial)| ConnectionId { epoch, serial }))
+    match (epoch.parse(), serial.parse()) {
+        (Ok(epoch), Ok(serial)) => Ok(Some(ConnectionId { epoch, serial })),
+        _ => Ok(None),
+    }
 }
 
 #[cfg(test)]

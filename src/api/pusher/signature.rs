@@ -8,12 +8,13 @@ use switchboard_runtime::secrets::is_sealed;
 
 /// `None` for a secret that the directory could not decrypt: its text stands in every backup.
 fn mac(secret: &Secret, text: &[u8]) -> Option<Hmac<Sha256>> {
-    let secret = Some(secret.reveal()).filter(|secret| !is_sealed(secret))?;
-    Some(
-        Hmac::<Sha256>::new_from_slice(secret.as_bytes())
-            .ok()?
-            .chain_update(text),
-    )
+    let secret = secret.reveal();
+    if is_sealed(secret) {
+        return None;
+    }
+
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
+    Some(mac.chain_update(text))
 }
 
 /// Checks that the directory could decrypt the secret of an app.
@@ -41,6 +42,7 @@ pub fn is_signed(app: &App, text: &str, signature: &str) -> bool {
     let Ok(signature) = hex::decode(signature) else {
         return false;
     };
+
     let previous = app
         .previous_secret
         .iter()
@@ -59,10 +61,8 @@ mod tests {
 
     #[test]
     fn the_previous_secret_signs_until_its_end() {
-        let (text, signature) = (
-            "812.7:private-orders",
-            "2dfce62943861ba30847802ee190405dbee28cc9763dab452f21533324f9a52f",
-        );
+        let text = "812.7:private-orders";
+        let signature = "2dfce62943861ba30847802ee190405dbee28cc9763dab452f21533324f9a52f";
         let app = App::new("4711", "key-4711", "secret-4711", 0);
         assert_eq!(sign(&app, text.as_bytes()).as_deref(), Some(signature));
         assert!(!is_signed(&app, text, &signature[..62]) && !is_signed(&app, text, ""));

@@ -15,17 +15,29 @@ use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, without_password};
 
 use super::signature::sign;
-use crate::courier::{CourierNews, PostError, RetryPolicy};
+use crate::webhook_sender::{BatchLimit, PostError, RetryPolicy, SenderEvent};
 use crate::{Backend, app_metrics, telemetry};
 
 /// Longest wait for the answer of a receiver.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// First and longest pause after a failed request. Presence is soon out of date.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// First pause after a failed request.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// Maximum events and bytes of a batch. Express refuses bodies above 100 KB by default.
-const BATCH_MAX: (usize, usize) = (1000, 64 << 10);
+/// Longest pause after a failed request. Presence is soon out of date.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Limit of a batch. Express refuses bodies above 100 KB by default.
+const BATCH_MAX: BatchLimit = BatchLimit {
+    events: 1000,
+    bytes: 64 << 10,
+};
+
+/// Limit for a receiver that takes no batches.
+const SINGLE_EVENT: BatchLimit = BatchLimit {
+    events: 1,
+    bytes: 0,
+};
 
 /// Key under which the directory records the progress of a receiver. A new password keeps it.
 pub fn receiver_key(webhook: &AppWebhook) -> u64 {
@@ -44,7 +56,8 @@ pub fn receiver_key(webhook: &AppWebhook) -> u64 {
 
 /// Event as a request has it. `fields` is an object with its other fields.
 pub fn event_json(event: AppEvent, channel: &str, mut fields: Value) -> Bytes {
-    (fields["name"], fields["channel"]) = (json!(event), json!(channel));
+    fields["name"] = json!(event);
+    fields["channel"] = json!(channel);
     fields.to_string().into()
 }
 
@@ -61,7 +74,8 @@ pub struct WebhookPoster {
 impl WebhookPoster {
     /// Creates the poster for the apps of `backend`.
     pub fn new(backend: Arc<dyn Backend>, http: Client) -> Arc<Self> {
-        let (info, http) = (backend.info(), http.title_case_headers());
+        let info = backend.info();
+        let http = http.title_case_headers();
         let process = telemetry::process_name(&info.role, &info.id);
         Arc::new(Self {
             backend,
@@ -74,16 +88,14 @@ impl WebhookPoster {
 
     /// Counts and logs events that a receiver never gets.
     pub fn lose(&self, app: &Arc<str>, events: u64, why: &str) {
-        if events > 0 {
-            app_metrics::webhook_events(
-                &self.process,
-                app,
-                "dropped",
-                usize::try_from(events).unwrap_or(usize::MAX),
-            );
-            if self.losses.is_due() {
-                tracing::warn!(%app, events, why, "events for a webhook of an app are dropped");
-            }
+        if events == 0 {
+            return;
+        }
+
+        let count = usize::try_from(events).unwrap_or(usize::MAX);
+        app_metrics::webhook_events(&self.process, app, "dropped", count);
+        if self.losses.is_due() {
+            tracing::warn!(%app, events, why, "events for a webhook of an app are dropped");
         }
     }
 
@@ -102,11 +114,13 @@ impl WebhookPoster {
             .iter()
             .find(|webhook| receiver_key(webhook) == key)
             .ok_or_else(removed)?;
+
         let start = format!(r#"{{"time_ms":{},"events":["#, clock::wall_ms());
         let body = [start.as_bytes(), &events.join(&b","[..]), b"]}"].concat();
         let signature = sign(&app, &body).ok_or_else(|| {
             PostError::refused("no cluster secret decrypts the secret of the app")
         })?;
+
         let mut headers = HeaderMap::new();
         headers.insert(
             header::CONTENT_TYPE,
@@ -116,23 +130,17 @@ impl WebhookPoster {
             ("x-pusher-key", &*app.key),
             ("x-pusher-signature", &signature),
         ] {
-            headers.insert(
-                name,
-                HeaderValue::from_str(value)
-                    .map_err(|error| PostError::refused(&error.to_string()))?,
-            );
+            let value = HeaderValue::from_str(value)
+                .map_err(|error| PostError::refused(&error.to_string()))?;
+            headers.insert(name, value);
         }
-        match PostError::check(
-            self.http
-                .request(
-                    Method::POST,
-                    &webhook.url,
-                    headers,
-                    body.into(),
-                    ANSWER_TIMEOUT,
-                )
-                .await,
-        ) {
+
+        let url = &webhook.url;
+        let answer = self
+            .http
+            .request(Method::POST, url, headers, body.into(), ANSWER_TIMEOUT)
+            .await;
+        match PostError::check(answer) {
             // The Pusher protocol gives 410 no meaning.
             Err(PostError::Gone(answer)) => Err(PostError::refused(&answer)),
             result => result,
@@ -140,7 +148,7 @@ impl WebhookPoster {
     }
 }
 
-/// Receiver of an app, as a part of a courier's route.
+/// Receiver of an app, as a part of the route of a webhook sender.
 pub struct AppReceiver {
     poster: Arc<WebhookPoster>,
     /// App of the events. A later app with the same id and the same webhook gets none of them.
@@ -164,11 +172,11 @@ impl AppReceiver {
         let batch_max = if self.webhook.batch {
             BATCH_MAX
         } else {
-            (1, 0)
+            SINGLE_EVENT
         };
         RetryPolicy {
-            first: PAUSE.0,
-            longest: PAUSE.1,
+            first: PAUSE_MIN,
+            longest: PAUSE_MAX,
             dead_after,
             batch_max,
         }
@@ -188,30 +196,28 @@ impl AppReceiver {
 
     /// Posts events.
     pub fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>> {
-        let (poster, app, key) = (
-            Arc::clone(&self.poster),
-            Arc::clone(&self.app),
-            receiver_key(&self.webhook),
-        );
+        let poster = Arc::clone(&self.poster);
+        let app = Arc::clone(&self.app);
+        let key = receiver_key(&self.webhook);
         async move { poster.post(&app, key, &events).await }.boxed()
     }
 
-    /// Counts and logs the news of its courier. `if_dead` explains events that were given up.
-    pub fn note(&self, news: CourierNews<'_>, if_dead: &str) {
+    /// Counts and logs the progress of its sender. `if_dead` explains events that were given up.
+    pub fn note(&self, event: SenderEvent<'_>, if_dead: &str) {
         let poster = &self.poster;
         let app = &self.app.id;
-        match news {
-            CourierNews::Taken(events) => {
+        match event {
+            SenderEvent::Taken(events) => {
                 app_metrics::webhook_events(&poster.process, app, "delivered", events)
             }
-            CourierNews::Refused(events, why) => {
+            SenderEvent::Refused(events, why) => {
                 app_metrics::webhook_events(&poster.process, app, "failed", events);
                 if poster.failures.is_due() {
                     tracing::warn!(%app, why, "a webhook of an app failed; it is repeated");
                 }
             }
-            CourierNews::Dead(events, _) => poster.lose(app, events, if_dead),
-            CourierNews::Waiting(_) | CourierNews::Gone => {}
+            SenderEvent::Dead(events, _) => poster.lose(app, events, if_dead),
+            SenderEvent::Waiting(_) | SenderEvent::Gone => {}
         }
     }
 }

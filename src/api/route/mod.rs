@@ -59,19 +59,18 @@ pub(crate) struct Route {
 impl Route {
     /// Route for administrators of the cluster, with neither parameters nor a body.
     pub(crate) const fn new(method: &'static str, path: &'static str, handler: Handler) -> Self {
-        let (rule, parameters, answers, failures) = (Rule::of_cluster(Role::Admin), &[], &[], &[]);
         Self {
             method,
             path,
             handler,
-            rule,
+            rule: Rule::of_cluster(Role::Admin),
             id: "",
             summary: "",
             description: "",
-            parameters,
+            parameters: &[],
             body: None,
-            answers,
-            failures,
+            answers: &[],
+            failures: &[],
         }
     }
 
@@ -105,25 +104,25 @@ pub(crate) struct RouteTable {
 
 impl RouteTable {
     pub(crate) fn new(routes: &[&'static Route]) -> Self {
-        let (mut all, mut by_path) = (BTreeMap::<_, Vec<_>>::new(), matchit::Router::new());
-        routes
-            .iter()
-            .for_each(|route| all.entry(route.path).or_default().push(*route));
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for route in routes {
+            all.entry(route.path).or_default().push(*route);
+        }
+
+        let mut by_path = matchit::Router::new();
         for (path, routes) in all {
             by_path
                 .insert(path, PathRoutes { path, routes })
                 .expect("no two routes take the same requests");
         }
+
         let reads = routes
             .iter()
             .filter(|route| route.method == "GET" && route.path.starts_with("/v1/"));
+        let of_reads: BTreeSet<_> = reads.flat_map(|route| route.query()).collect();
         Self {
             by_path,
-            of_reads: reads
-                .flat_map(|route| route.query())
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect(),
+            of_reads: of_reads.into_iter().collect(),
         }
     }
 

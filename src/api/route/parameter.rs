@@ -139,11 +139,9 @@ const MIN_REVISION: Parameter = query("min_revision", "Waits for at least this r
     revision()
 });
 const TIMEOUT: Parameter = query("timeout_ms", "Maximum wait.", |limits| {
-    let (otherwise, most) = (
-        limits.read_timeout.as_millis(),
-        limits.timeout_max.as_millis(),
-    );
-    json!({"type": "integer", "minimum": 1, "maximum": most, "default": otherwise})
+    let default = limits.read_timeout.as_millis();
+    let max = limits.timeout_max.as_millis();
+    json!({"type": "integer", "minimum": 1, "maximum": max, "default": default})
 });
 
 /// Choice of the answering node.
@@ -264,11 +262,9 @@ pub(crate) const OF_CLOSE: &[Parameter] = &[
         "timeout_ms",
         "Maximum wait until the connection is gone.",
         |limits| {
-            let (otherwise, most) = (
-                limits.disconnect_timeout.as_millis(),
-                limits.timeout_max.as_millis(),
-            );
-            json!({"type": "integer", "minimum": 0, "maximum": most, "default": otherwise})
+            let default = limits.disconnect_timeout.as_millis();
+            let max = limits.timeout_max.as_millis();
+            json!({"type": "integer", "minimum": 0, "maximum": max, "default": default})
         },
     ),
 ];

@@ -42,25 +42,21 @@ async fn list(
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let before = query.text("cursor").map(before).transpose()?;
-    let (key, user) = (query.text("key"), query.text("user"));
+    let key = query.text("key");
+    let user = query.text("user");
+
     if !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
+
     let is_wanted = |record: &AuditRecord| {
         key.is_none_or(|key| record.key.as_deref() == Some(key))
             && user.is_none_or(|user| *record.target == *user && record.action.starts_with("user."))
             && (!tenant.is_named() || record.action_and_app().1 == tenant.app())
     };
     let look = |_: &dyn View| page(&api.state(), before, limit, is_wanted);
-    let ((entries, next_cursor), revision, shows) = fresh.read(api.backend.view(), look).await?;
-    Ok(shows.json(
-        StatusCode::OK,
-        &AuditList {
-            entries,
-            next_cursor,
-            revision,
-        },
-    ))
+    let page = fresh.read(api.backend.view(), look).await?;
+    Ok(page.headers.json(StatusCode::OK, &page.value))
 }
 
 /// One page of entries, and the cursor of the next one.
@@ -69,7 +65,7 @@ fn page(
     before: Option<(Revision, u32)>,
     limit: usize,
     is_wanted: impl Fn(&AuditRecord) -> bool,
-) -> AtRevision<(Vec<InApp<AuditEntry>>, Option<String>)> {
+) -> AtRevision<AuditList<InApp<AuditEntry>>> {
     let mut records = directory
         .audit_before(before)
         .filter(|(_, record)| is_wanted(record));
@@ -78,11 +74,15 @@ fn page(
         .last()
         .map(|((revision, n), _)| marks::text((*revision, Some(*n))));
     let next_cursor = records.next().and(last);
+
     let entries = page.into_iter().map(|(_, record)| entry(record)).collect();
-    AtRevision {
-        value: (entries, next_cursor),
-        revision: directory.revision(),
-    }
+    let revision = directory.revision();
+    let value = AuditList {
+        entries,
+        next_cursor,
+        revision,
+    };
+    AtRevision { value, revision }
 }
 
 /// Parses a cursor into the position before which its page begins.

@@ -79,13 +79,15 @@ async fn put(
     let body: BanBody = request::json_or_default(request, &api.limits).await?;
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
     let ban = ban(body)?;
+
     let request = DirectoryRequest::Ban {
         user: Arc::clone(&user),
         ban: ban.clone(),
     };
     let (asked, revision) = control::ask(&api, request).await?;
     let disconnected = asked.len() as u64;
-    let pending = control::left(api.backend.view(), asked, revision, wait).await;
+    let pending = control::until_closed(api.backend.view(), asked, revision, wait).await;
+
     let answer = BanAnswer {
         ban: body_of(&user, revision, &ban),
         disconnected,
@@ -108,6 +110,7 @@ fn ban(body: BanBody) -> Result<Ban, Error> {
             format!("reason: at most {TEXT_BYTES_MAX} bytes of text without control characters");
         return Err(Error::bad_request(message));
     }
+
     let until_ms = match until {
         None => None,
         Some(until) => {
@@ -120,6 +123,7 @@ fn ban(body: BanBody) -> Result<Ban, Error> {
             Some(ms)
         }
     };
+
     Ok(Ban {
         until_ms,
         reason: reason.filter(|reason| !reason.is_empty()).map(Into::into),
@@ -138,16 +142,15 @@ fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
 /// `DELETE /v1/bans/{user}`
 async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
     let user = user.text();
-    match api
-        .ask(DirectoryRequest::Unban {
-            user: tenant.user(user)?,
-        })
-        .await?
-    {
+    let unban = DirectoryRequest::Unban {
+        user: tenant.user(user)?,
+    };
+
+    match api.ask(unban).await? {
         Answer::Unbanned {
             existed: true,
             revision,
-        } => Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response())),
+        } => Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response())),
         Answer::Unbanned {
             existed: false,
             revision,
@@ -170,49 +173,57 @@ async fn list(
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.text("cursor").map(after).transpose()?;
+
     if !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
+
     let look = |_: &dyn View| match query.text("user") {
         Some(user) => ban_of(&api.state(), &tenant, user),
         None => page(&api.state(), &tenant, after.as_deref(), limit),
     };
-    let ((bans, more), revision, shows) = fresh.read(api.backend.view(), look).await?;
+    let page = fresh.read(api.backend.view(), look).await?;
+
+    let BanPage { bans, more } = page.value;
     let next_cursor = bans.last().filter(|_| more).map(|last| cursor(&last.user));
-    Ok(shows.json(
-        StatusCode::OK,
-        &BanList {
-            bans,
-            next_cursor,
-            revision,
-        },
-    ))
+    let list = BanList {
+        bans,
+        next_cursor,
+        revision: page.revision,
+    };
+    Ok(page.headers.json(StatusCode::OK, &list))
+}
+
+struct BanPage {
+    bans: Vec<BannedBody>,
+    /// Whether another page follows.
+    more: bool,
 }
 
 /// Ban of one user, as a page.
-fn ban_of(
-    directory: &Directory,
-    tenant: &Tenant,
-    user: &str,
-) -> AtRevision<(Vec<BannedBody>, bool)> {
+fn ban_of(directory: &Directory, tenant: &Tenant, user: &str) -> AtRevision<BanPage> {
     let banned = tenant
         .user(user)
         .ok()
         .and_then(|user| directory.banned(&user));
     let ban = banned.map(|banned| body_of(banned.user, banned.made, banned.ban));
+
     AtRevision {
-        value: (ban.into_iter().collect(), false),
+        value: BanPage {
+            bans: ban.into_iter().collect(),
+            more: false,
+        },
         revision: directory.revision(),
     }
 }
 
-/// One page of bans, and whether there are more.
+/// Page of the bans that follow the user `after`.
 fn page(
     directory: &Directory,
     tenant: &Tenant,
     after: Option<&str>,
     limit: usize,
-) -> AtRevision<(Vec<BannedBody>, bool)> {
+) -> AtRevision<BanPage> {
     let after = after.map_or_else(
         || scope::lower_bound(tenant.app()),
         |user| tenant.stored(user),
@@ -220,13 +231,17 @@ fn page(
     let mut bans = directory
         .bans_after(Some(&after))
         .take_while(|banned| tenant.owns(banned.user));
+
     let page = bans
         .by_ref()
         .take(limit)
         .map(|banned| body_of(banned.user, banned.made, banned.ban))
         .collect();
     AtRevision {
-        value: (page, bans.next().is_some()),
+        value: BanPage {
+            bans: page,
+            more: bans.next().is_some(),
+        },
         revision: directory.revision(),
     }
 }

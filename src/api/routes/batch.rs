@@ -23,6 +23,7 @@ const CONNECTIONS_MAX: u32 = 16;
 pub(crate) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
     let refused = |why: &str| Error::bad_request(format!("ops[{index}]: {why}"));
     let serial = body.serial.ok_or_else(|| refused("serial is missing"));
+
     match body.op.as_str() {
         "register" => Ok(Op::Register(register(index, serial?, body)?)),
         "unregister" => Ok(Op::Unregister {
@@ -88,6 +89,7 @@ fn register(index: usize, serial: Serial, body: OpBody) -> Result<Register, Erro
         None => None,
         Some(meta) => Some(object(meta).ok_or_else(|| refused("meta is not a JSON object"))?),
     };
+
     Ok(Register {
         serial,
         user: body
@@ -120,6 +122,7 @@ fn policy(body: &OpBody) -> Result<Policy, &'static str> {
     if max == 0 {
         return Err("max is at least 1");
     }
+
     match body.policy.as_deref() {
         None | Some("multi") => Ok(Policy::Multi { max, per }),
         Some("newest_wins") => Ok(Policy::NewestWins { per, handover }),
@@ -138,44 +141,47 @@ pub(crate) fn answer(epoch: Epoch, serials: &[Option<Serial>], done: &BatchDone)
     let results = serials
         .iter()
         .zip(done.ops.iter())
-        .map(|(serial, outcome)| {
-            let ok = OpAnswer {
-                ok: Some(true),
-                ..OpAnswer::default()
-            };
-            let connection = || serial.map(|serial| ConnectionId { epoch, serial }.to_string());
-            match outcome {
-                OpOutcome::Registered {
-                    granted,
-                    superseded,
-                } => OpAnswer {
-                    connection: connection(),
-                    granted: Some(*granted),
-                    superseded: Some(superseded.iter().map(ToString::to_string).collect()),
-                    ..ok
-                },
-                OpOutcome::Unregistered { existed } => OpAnswer {
-                    existed: Some(*existed),
-                    ..ok
-                },
-                OpOutcome::MetaSet { version } => OpAnswer {
-                    meta_version: Some(*version),
-                    ..ok
-                },
-                OpOutcome::Pending => OpAnswer {
-                    connection: connection(),
-                    pending: Some(true),
-                    ..ok
-                },
-                OpOutcome::Topics { .. } => ok,
-                OpOutcome::Refused(why) => OpAnswer {
-                    error: Some(Error::of_op(why)),
-                    ..OpAnswer::default()
-                },
-            }
-        });
+        .map(|(serial, outcome)| op_answer(epoch, *serial, outcome));
     BatchAnswer {
         revision: done.revision,
         results: results.collect(),
+    }
+}
+
+fn op_answer(epoch: Epoch, serial: Option<Serial>, outcome: &OpOutcome) -> OpAnswer {
+    let ok = OpAnswer {
+        ok: Some(true),
+        ..OpAnswer::default()
+    };
+    let connection = || serial.map(|serial| ConnectionId { epoch, serial }.to_string());
+
+    match outcome {
+        OpOutcome::Registered {
+            granted,
+            superseded,
+        } => OpAnswer {
+            connection: connection(),
+            granted: Some(*granted),
+            superseded: Some(superseded.iter().map(ToString::to_string).collect()),
+            ..ok
+        },
+        OpOutcome::Unregistered { existed } => OpAnswer {
+            existed: Some(*existed),
+            ..ok
+        },
+        OpOutcome::MetaSet { version } => OpAnswer {
+            meta_version: Some(*version),
+            ..ok
+        },
+        OpOutcome::Pending => OpAnswer {
+            connection: connection(),
+            pending: Some(true),
+            ..ok
+        },
+        OpOutcome::Topics { .. } => ok,
+        OpOutcome::Refused(why) => OpAnswer {
+            error: Some(Error::of_op(why)),
+            ..OpAnswer::default()
+        },
     }
 }

@@ -29,7 +29,7 @@ use crate::rule::{Reach, Rule};
 use crate::{Api, Error, answer};
 
 /// Bytes of a request for which a call counts as one more, so that the limit bounds memory, too.
-const BYTES_PER_PLACE: usize = 16 << 10;
+const BYTES_PER_PERMIT: usize = 16 << 10;
 
 /// Connections that a conflict lists.
 const CONNECTIONS_SHOWN: usize = 16;
@@ -50,7 +50,7 @@ const CALL: Route = Route {
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
-        rule: Rule::of_app(Role::Push, Reach::User).minding_its_end(),
+        rule: Rule::of_app(Role::Push, Reach::User).checking_validity(),
         parameters: &[parameter::USER],
         ..CALL.named(
             "callUser",
@@ -58,7 +58,7 @@ pub(crate) const ROUTES: &[Route] = &[
         )
     },
     Route {
-        rule: Rule::of_app(Role::Push, Reach::Connection).minding_its_end(),
+        rule: Rule::of_app(Role::Push, Reach::Connection).checking_validity(),
         parameters: &[parameter::CONNECTION],
         path: "/v1/connections/{id}/call",
         handler: |request, api| to_connection.call(request, api),
@@ -83,17 +83,11 @@ async fn to_connection(
     request: Request,
 ) -> Result<Response, Error> {
     let missing = || {
-        CallFailure::Offline {
-            as_of: api.backend.view().revision(),
-        }
-        .into()
+        let as_of = api.backend.view().revision();
+        Error::from(CallFailure::Offline { as_of })
     };
-    call(
-        &api,
-        id.connection()?.map(Who::Holder).ok_or_else(missing),
-        request,
-    )
-    .await
+    let to = id.connection()?.map(Who::Holder).ok_or_else(missing);
+    call(&api, to, request).await
 }
 
 /// Carries out a call. An invalid body goes before an error in the place of the receiver.
@@ -107,10 +101,10 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
     let request = request.map_err(|ended| ended.applied(Applied::No))??;
 
     let mut tally = CallTally::begin(api, &request.to);
-    let places = (1 + request.bytes() / BYTES_PER_PLACE).min(api.limits.calls_max());
+    let permits = (1 + request.bytes() / BYTES_PER_PERMIT).min(api.limits.calls_max());
     let Some(_permit) = api
         .calls
-        .try_take(caller.tenant.app(), places)
+        .try_take(caller.tenant.app(), permits)
         .filter(|_| api.limits.has_headroom())
     else {
         tally.outcome = "rate_limited";
@@ -121,10 +115,14 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
         );
         let refusal = Error::new(ErrorCode::RateLimited, why)
             .applied(Applied::No)
-            .beyond("open_calls");
+            .with_limit("open_calls");
         return Err(refusal.with("reason", Obstacle::Busy.word()));
     };
-    large_body.into_iter().for_each(BodyShare::release);
+
+    // From here on, the permit of the call accounts for its memory.
+    if let Some(share) = large_body {
+        share.release();
+    }
 
     let result = validity
         .limit(&*api.backend, api.backend.call(&request))
@@ -136,6 +134,7 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
                 Applied::No
             })
         })?;
+
     tally.outcome = result
         .as_ref()
         .map_or_else(outcome_label, |report| report.answer.word());
@@ -144,51 +143,39 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
 
 async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<CallRequest, Error> {
     let has_key = request.headers().contains_key("idempotency-key");
-    let (trace, stop) = (
-        request::trace(&request),
-        ListenerInfo::stop_of(request.extensions()),
-    );
-    let beyond = |error: Error| {
-        if error.is_too_large() {
-            error.beyond("push_bytes_max")
-        } else {
-            error
-        }
-    };
+    let trace = request::trace(&request);
+    let stop = ListenerInfo::stop_of(request.extensions());
     let body: CallBody = request::json(request, api.limits.push_bytes_max, &api.limits)
         .await
-        .map_err(beyond)?;
+        .map_err(Error::for_push_body)?;
     if has_key {
         return Err(Error::bad_request(
             "Idempotency-Key: a call takes none, and each request is a new call",
         ));
     }
-    let (wait_ms, timeout_ms) = (
-        body.wait_ms.unwrap_or(0),
-        body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS),
-    );
+
+    let wait_ms = body.wait_ms.unwrap_or(0);
+    let timeout_ms = body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS);
     for (field, ms, min) in [("wait_ms", wait_ms, 0), ("timeout_ms", timeout_ms, 1)] {
         if !(min..=CallBody::MS_MAX).contains(&ms) {
             return Err(request::not_within(field, ms, min, CallBody::MS_MAX));
         }
     }
-    let (event, devices, to) = (
-        request::name("event", &body.event)?,
-        request::devices(&body.devices)?,
-        to?,
-    );
+
+    let event = request::name("event", &body.event)?;
+    let devices = request::devices(&body.devices)?;
+    let to = to?;
     if wait_ms > 0 && matches!(to, Who::Holder(_)) {
         return Err(Error::bad_request(
             "wait_ms: a connection never returns; call its user to wait for the next one",
         ));
     }
+
     let data = body.data.map_or_else(Payload::default, |data| {
         Payload::Json(Box::<str>::from(data).into_boxed_bytes().into())
     });
-    let (id, timeout_ms) = (
-        random::nonce_after("call-"),
-        timeout_ms.try_into().expect("it is at most `MS_MAX`"),
-    );
+    let id = random::nonce_after("call-");
+    let timeout_ms = timeout_ms.try_into().expect("it is at most `MS_MAX`");
     let message = Arc::new(Message {
         id,
         event: Some(event),
@@ -196,6 +183,7 @@ async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Cal
         timeout_ms,
         ..Message::default()
     });
+
     Ok(CallRequest {
         to,
         devices,
@@ -208,18 +196,13 @@ async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Cal
 }
 
 /// Encodes a [`CallResponse`]. The answer is JSON already.
-fn respond(id: &str, CallReport { receiver, answer }: &CallReport) -> Response {
-    let (CallAnswer::Reply(text) | CallAnswer::Error(text)) = answer;
-    let (
-        field,
-        Endpoint {
-            id: connection,
-            granted,
-            session,
-            ..
-        },
-    ) = (answer.word(), receiver);
-    let gateway = json!(*session.gateway);
+fn respond(id: &str, report: &CallReport) -> Response {
+    let field = report.answer.word();
+    let (CallAnswer::Reply(text) | CallAnswer::Error(text)) = &report.answer;
+    let connection = report.receiver.id;
+    let gateway = json!(*report.receiver.session.gateway);
+    let granted = report.receiver.granted;
+
     let body = format!(
         r#"{{"id":"{id}","{field}":{text},"connection":"{connection}","gateway":{gateway},"granted":{granted}}}"#
     );
@@ -289,28 +272,28 @@ impl From<CallFailure> for Error {
     fn from(failure: CallFailure) -> Self {
         let new = |why: &str| Self::new(code_of(&failure), why);
         let at = |receiver: &Endpoint, why| {
-            let (id, gateway) = (receiver.id.to_string(), &*receiver.session.gateway);
+            let id = receiver.id.to_string();
+            let gateway = &*receiver.session.gateway;
             new(&format!("connection {id} at gateway {gateway}: {why}"))
                 .with("connection", id)
                 .with("gateway", gateway)
         };
+
         let error = match &failure {
             CallFailure::Offline { as_of } => {
                 Self::offline(format!("not connected as of revision {as_of}"), *as_of)
             }
             CallFailure::Several(all) => {
-                let describe = |of: &Endpoint| json!({ "connection": of.id.to_string(), "device": *of.device });
+                let describe = |receiver: &Endpoint| {
+                    let connection = receiver.id.to_string();
+                    json!({ "connection": connection, "device": *receiver.device })
+                };
+                let shown: Vec<_> = all.iter().take(CONNECTIONS_SHOWN).map(describe).collect();
                 let why = format!(
                     "{} connections match; name one device in `devices`, or call a connection",
                     all.len()
                 );
-                new(&why).with(
-                    "connections",
-                    all.iter()
-                        .take(CONNECTIONS_SHOWN)
-                        .map(describe)
-                        .collect::<Vec<_>>(),
-                )
+                new(&why).with("connections", shown)
             }
             CallFailure::Unavailable(stale) => new(&stale.to_string()),
             CallFailure::Stopping => new("this process stops; send the call to another one"),
@@ -319,6 +302,7 @@ impl From<CallFailure> for Error {
                 at(receiver, explain_interruption(*interruption))
             }
         };
+
         let applied = if matches!(failure, CallFailure::Unknown(..)) {
             Applied::Unknown
         } else {

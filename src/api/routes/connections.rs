@@ -1,7 +1,5 @@
 //! Routes for single connections and lists of them.
 
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -11,10 +9,11 @@ use axum::response::Response;
 use serde_json::value::RawValue;
 use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
-use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, TopicSessions, View};
+use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
 
+use super::cursor::Cursor;
 use super::topics;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -70,10 +69,8 @@ async fn get(
     connection: Segment,
     query: Query,
 ) -> Result<Response, Error> {
-    let (fresh, view) = (
-        Freshness::from_query(&query, &api.limits)?,
-        api.backend.view(),
-    );
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let view = api.backend.view();
     let missing = || {
         Error::new(
             ErrorCode::NotFound,
@@ -81,10 +78,13 @@ async fn get(
         )
     };
     let id = connection.connection()?.ok_or_else(missing)?;
-    let (found, revision, shows) = fresh.read_found(view, view.connection(id)).await?;
-    let found = found.filter(|found| tenant.owns(&found.connection.user));
-    let found = found.ok_or_else(|| missing().with("as_of_revision", revision))?;
-    Ok(shows.json(StatusCode::OK, &body_with_user(&found)))
+
+    let read = fresh.read_found(view, view.connection(id)).await?;
+    let found = read
+        .value
+        .filter(|found| tenant.owns(&found.connection.user));
+    let found = found.ok_or_else(|| missing().with("as_of_revision", read.revision))?;
+    Ok(read.headers.json(StatusCode::OK, &body_with_user(&found)))
 }
 
 /// `GET /v1/connections?user=&search=&gateway=&device=&topic=&limit=&cursor=`
@@ -94,32 +94,27 @@ async fn list(
     query: Query,
     uri: Uri,
 ) -> Result<Response, Error> {
-    let (fresh, view) = (
-        Freshness::from_query(&query, &api.limits)?,
-        api.backend.view(),
-    );
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let view = api.backend.view();
     let wanted = ConnectionFilter::from_query(&caller.tenant, &query, &api.limits)?;
     wanted.check(&caller, query.text("topic"))?;
+
     if let Some(topic) = query.text("topic") {
         return of_topic(&api, &fresh, &wanted, &caller.tenant.topic(topic)?).await;
     }
-    let Some((page, revision, shows)) = fresh
-        .read_whole(view, wanted.page(view, api.limits.page_scan_max))
-        .await?
-    else {
+
+    let look = wanted.page(view, api.limits.page_scan_max);
+    let Some(page) = fresh.read_whole(view, look).await? else {
         return api.pass_on(&uri, &fresh).await;
     };
-    let connections = page.found.iter().map(body_with_user).collect();
-    let next_cursor = page.next.map(|next| next.to_string());
-    Ok(shows.json(
-        StatusCode::OK,
-        &ConnectionList {
-            connections,
-            next_cursor,
-            unknown: Vec::new(),
-            revision,
-        },
-    ))
+
+    let list = ConnectionList {
+        connections: page.value.found.iter().map(body_with_user).collect(),
+        next_cursor: page.value.next.map(|next| next.to_string()),
+        unknown: Vec::new(),
+        revision: page.revision,
+    };
+    Ok(page.headers.json(StatusCode::OK, &list))
 }
 
 /// Lists the subscribers of a topic on all gateways that answer. Filters apply after paging, so a
@@ -131,33 +126,27 @@ async fn of_topic(
     topic: &Arc<str>,
 ) -> Result<Response, Error> {
     let view = api.backend.view();
-    let (
-        TopicSessions {
-            sessions: gateways,
-            revision,
-            ..
-        },
-        shows,
-    ) = fresh.read_topic(view, topic).await?;
-    let page = topics::page(api, &gateways, topic, wanted.after, wanted.limit).await;
+    let read = fresh.read_topic(view, topic).await?;
+    let page = topics::page(api, &read.value.sessions, topic, wanted.after, wanted.limit).await;
+
     let mut connections = Vec::with_capacity(page.members.len());
     for member in page.members {
         // The connection may have been closed in the meantime.
-        let found = view.connection(member.id).await?.value;
-        connections.extend(
-            found
-                .filter(|found| wanted.matches(found))
-                .map(|found| body_with_user(&found)),
-        );
+        if let Some(found) = view.connection(member.id).await?.value
+            && wanted.matches(&found)
+        {
+            connections.push(body_with_user(&found));
+        }
     }
+
     let next_cursor = page.next.map(|next| Cursor(next).to_string());
     let list = ConnectionList {
         connections,
         next_cursor,
         unknown: page.unknown,
-        revision,
+        revision: read.revision,
     };
-    Ok(shows.json(StatusCode::OK, &list))
+    Ok(read.headers.json(StatusCode::OK, &list))
 }
 
 /// JSON of a connection inside the body of its user.
@@ -231,30 +220,24 @@ impl ConnectionFilter {
         match (&self.user, topic) {
             (None, None) => caller.check_all(),
             (None, Some(topic)) => caller.check_subscribers(topic),
-            (Some(user), topic) => caller
-                .check_user(user)
-                .and_then(|()| topic.map_or(Ok(()), |topic| caller.check_topic(topic))),
+            (Some(user), None) => caller.check_user(user),
+            (Some(user), Some(topic)) => {
+                caller.check_user(user)?;
+                caller.check_topic(topic)
+            }
         }
     }
 
     fn matches(&self, found: &LocatedConnection) -> bool {
-        self.tenant.owns(&found.connection.user)
-            && self
-                .user
-                .as_deref()
-                .is_none_or(|user| *found.connection.user == *user)
-            && self
-                .search
-                .as_deref()
-                .is_none_or(|start| begins_with(scope::bare(&found.connection.user), start))
-            && self
-                .gateway
-                .as_deref()
-                .is_none_or(|gateway| *found.session.gateway == *gateway)
-            && self
-                .device
-                .as_deref()
-                .is_none_or(|device| *found.connection.device == *device)
+        let allows = |wanted: Option<&str>, value: &str| wanted.is_none_or(|text| text == value);
+        let user = &found.connection.user;
+        let search = self.search.as_deref();
+
+        self.tenant.owns(user)
+            && allows(self.user.as_deref(), user)
+            && search.is_none_or(|start| begins_with(scope::bare(user), start))
+            && allows(self.gateway.as_deref(), &found.session.gateway)
+            && allows(self.device.as_deref(), &found.connection.device)
     }
 
     async fn page(
@@ -277,6 +260,7 @@ impl ConnectionFilter {
         value.sort_by_key(|found| found.id);
         value
             .retain(|found| self.after.is_none_or(|after| found.id > after) && self.matches(found));
+
         let more = value.len() > self.limit;
         value.truncate(self.limit);
         let next = value.last().filter(|_| more).map(|last| Cursor(last.id));
@@ -314,7 +298,9 @@ impl ConnectionFilter {
         });
         let mut after = self.after.max(before);
         let mut first: Option<Revision> = None;
-        let (mut found, mut scanned) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut scanned = 0;
+
         // One connection more than the page holds shows whether there is a next page. Without
         // filters, that takes one step.
         let is_unfiltered = only.is_none()
@@ -322,30 +308,26 @@ impl ConnectionFilter {
             && self.device.is_none()
             && self.tenant.app().is_none();
         let step = if is_unfiltered { self.limit + 1 } else { STEP };
-        let next = loop {
+
+        let next = 'scan: loop {
             let AtRevision { value, revision } = view.scan(after, step);
             first.get_or_insert(revision);
             scanned += value.len();
             let ended = value.len() < step;
+
             for candidate in value {
                 if only.is_some_and(|epoch| candidate.id.epoch > epoch) {
-                    return AtRevision {
-                        value: Page { found, next: None },
-                        revision: first.unwrap_or(revision),
-                    };
+                    break 'scan None;
                 }
                 if found.len() == self.limit && self.matches(&candidate) {
-                    let next = found.last().map(|last: &LocatedConnection| Cursor(last.id));
-                    return AtRevision {
-                        value: Page { found, next },
-                        revision: first.unwrap_or(revision),
-                    };
+                    break 'scan found.last().map(|last: &LocatedConnection| Cursor(last.id));
                 }
                 after = Some(candidate.id);
                 if self.matches(&candidate) {
                     found.push(candidate);
                 }
             }
+
             if ended {
                 break None;
             }
@@ -353,6 +335,7 @@ impl ConnectionFilter {
                 break after.map(Cursor);
             }
         };
+
         AtRevision {
             value: Page { found, next },
             revision: first.unwrap_or_else(|| view.revision()),
@@ -369,31 +352,4 @@ fn folded(text: &str) -> impl Iterator<Item = char> {
 fn begins_with(user: &str, start: &str) -> bool {
     let mut user = folded(user);
     start.chars().all(|wanted| user.next() == Some(wanted))
-}
-
-/// Cursor of a list: the next page begins after this connection. Opaque to callers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cursor(pub(crate) ConnectionId);
-
-impl fmt::Display for Cursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "1.{:x}.{:x}", self.0.epoch, self.0.serial)
-    }
-}
-
-impl FromStr for Cursor {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const WHY: &str = "pass on an unchanged next_cursor";
-        let (epoch, serial) = text
-            .strip_prefix("1.")
-            .and_then(|rest| rest.split_once('.'))
-            .ok_or(WHY)?;
-        let number = |hex| u64::from_str_radix(hex, 16).map_err(|_| WHY);
-        Ok(Self(ConnectionId {
-            epoch: number(epoch)?,
-            serial: number(serial)?,
-        }))
-    }
 }

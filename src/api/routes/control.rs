@@ -98,21 +98,18 @@ async fn disconnect(
         devices: request::devices(&body.devices)?,
         except,
     };
-    let (asked, revision) = ask(
-        &api,
-        DirectoryRequest::Disconnect(Disconnect { whom, release }),
-    )
-    .await?;
+
+    let disconnect = Disconnect { whom, release };
+    let (asked, revision) = ask(&api, DirectoryRequest::Disconnect(disconnect)).await?;
     let disconnected = asked.len() as u64;
-    let pending = left(api.backend.view(), asked, revision, wait).await;
-    Ok(RevisionHeaders::revision(revision).json(
-        StatusCode::OK,
-        &DisconnectAnswer {
-            disconnected,
-            pending,
-            revision,
-        },
-    ))
+    let pending = until_closed(api.backend.view(), asked, revision, wait).await;
+
+    let answer = DisconnectAnswer {
+        disconnected,
+        pending,
+        revision,
+    };
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
 /// `DELETE /v1/connections/{id}`
@@ -133,6 +130,7 @@ async fn delete(
     let id = connection
         .connection()?
         .ok_or_else(|| missing(&connection))?;
+
     let disconnect = Disconnect {
         whom: Whom::Connection(id),
         release,
@@ -141,8 +139,9 @@ async fn delete(
     if asked.is_empty() {
         return Err(missing(&connection).with("as_of_revision", revision));
     }
-    left(api.backend.view(), asked, revision, wait).await;
-    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+
+    until_closed(api.backend.view(), asked, revision, wait).await;
+    Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
 }
 
 fn missing(connection: &Segment) -> Error {
@@ -164,6 +163,7 @@ fn release(code: Option<u16>, reason: Option<String>) -> Result<Release, Error> 
             CODES.end(),
         ));
     }
+
     if reason
         .as_ref()
         .is_some_and(|reason| reason.len() > REASON_BYTES_MAX || !is_optional_name(reason))
@@ -173,6 +173,7 @@ fn release(code: Option<u16>, reason: Option<String>) -> Result<Release, Error> 
         );
         return Err(Error::bad_request(message));
     }
+
     Ok(Release {
         code,
         reason: reason.map(Into::into),
@@ -195,7 +196,7 @@ pub(crate) async fn ask(
 
 /// Waits at most `within` until the connections are closed, and returns the remaining ones.
 /// `revision` is that of the request.
-pub(crate) async fn left(
+pub(crate) async fn until_closed(
     view: &dyn View,
     mut asked: Vec<ConnectionId>,
     mut revision: Revision,
@@ -209,19 +210,18 @@ pub(crate) async fn left(
             break;
         }
         revision = view.revision() + 1;
-        let mut there = Vec::new();
+
+        let mut still_open = Vec::new();
         for id in asked {
             // If the lookup fails, the connection counts as open.
-            if view
-                .connection(id)
-                .await
-                .map_or(true, |found| found.value.is_some())
-            {
-                there.push(id);
+            let found = view.connection(id).await;
+            if found.map_or(true, |found| found.value.is_some()) {
+                still_open.push(id);
             }
         }
-        asked = there;
+        asked = still_open;
     }
+
     asked.iter().map(ToString::to_string).collect()
 }
 
@@ -241,6 +241,7 @@ async fn set_meta(
             meta.len()
         )));
     }
+
     let ConnectionId { epoch, serial } = connection
         .connection()?
         .ok_or_else(|| missing(&connection))?;
@@ -249,19 +250,19 @@ async fn set_meta(
         meta,
         if_version,
     }];
-    let done = match api
-        .ask(DirectoryRequest::Batch(Batch {
-            epoch,
-            seq: None,
-            ops,
-        }))
-        .await?
-    {
+    let batch = Batch {
+        epoch,
+        seq: None,
+        ops,
+    };
+
+    let done = match api.ask(DirectoryRequest::Batch(batch)).await? {
         Answer::Batch(Ok(done)) => done,
         // The session has ended, and its connections with it.
         Answer::Batch(Err(_)) => return Err(missing(&connection)),
         other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
     };
+
     let BatchDone { revision, ops } = done;
     match ops.first() {
         Some(OpOutcome::MetaSet { version }) => {

@@ -62,29 +62,24 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let gateway = name(&id)?;
     let plan: DrainBody = request::json_or_default(request, &api.limits).await?;
     check(&gateway, &plan)?;
+
     let redirect_to = plan
         .redirect_to
         .iter()
         .map(|name| name.as_str().into())
         .collect();
-    let DrainBody {
-        rate_per_s,
-        deadline_ms,
-        jitter_ms,
-        ..
-    } = plan;
-    let asked = DrainPlan {
-        rate_per_s,
-        deadline_ms,
-        jitter_ms,
-        redirect_to,
-    };
     let drain = Drain {
         gateway: Arc::clone(&gateway),
         session: None,
-        plan: asked,
+        plan: DrainPlan {
+            rate_per_s: plan.rate_per_s,
+            deadline_ms: plan.deadline_ms,
+            jitter_ms: plan.jitter_ms,
+            redirect_to,
+        },
     };
-    let (_, revision) = ask(&api, &gateway, DirectoryRequest::Drain(drain)).await?;
+    let revision = ask(&api, &gateway, DirectoryRequest::Drain(drain)).await?;
+
     let view = api.backend.view();
     let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
@@ -94,6 +89,7 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let connections = live
         .map(|(.., connections)| *connections)
         .filter(|_| shown && view.holds_all());
+
     let answer = DrainAnswer {
         gateway: gateway.to_string(),
         live: live.is_some(),
@@ -107,15 +103,12 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
 /// `DELETE /v1/gateways/{id}/drain`
 async fn end(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let gateway = name(&id)?;
-    let (_, revision) = ask(
-        &api,
-        &gateway,
-        DirectoryRequest::Undrain {
-            gateway: Arc::clone(&gateway),
-        },
-    )
-    .await?;
-    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+    let undrain = DirectoryRequest::Undrain {
+        gateway: Arc::clone(&gateway),
+    };
+
+    let revision = ask(&api, &gateway, undrain).await?;
+    Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
 }
 
 fn name(id: &Segment) -> Result<Arc<str>, Error> {
@@ -129,6 +122,7 @@ fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
         redirect_to,
         ..
     } = plan;
+
     if !(1..=DEADLINE_MAX_MS).contains(deadline_ms) {
         return Err(request::not_within(
             "deadline_ms",
@@ -143,6 +137,7 @@ fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
         );
         return Err(Error::bad_request(why));
     }
+
     if redirect_to.len() > DRAIN_TARGETS_MAX || !redirect_to.iter().all(|name| is_name(name)) {
         return Err(Error::bad_request(format!(
             "redirect_to: {}",
@@ -157,17 +152,13 @@ fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
     Ok(())
 }
 
-/// Starts or ends a drain. Returns whether that was a change, and its revision.
-async fn ask(
-    api: &Api,
-    gateway: &str,
-    request: DirectoryRequest,
-) -> Result<(bool, Revision), Error> {
+/// Starts or ends a drain, and returns the revision of that change.
+async fn ask(api: &Api, gateway: &str, request: DirectoryRequest) -> Result<Revision, Error> {
     match api.ask(request).await? {
         Answer::Drained {
             revision,
-            changed: Ok(changed),
-        } => Ok((changed, revision)),
+            changed: Ok(_),
+        } => Ok(revision),
         Answer::Drained {
             revision,
             changed: Err(refused),

@@ -19,7 +19,6 @@ use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::relay::relay;
-use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;
@@ -45,7 +44,14 @@ const BACKOFF: ReconnectBackoff = ReconnectBackoff {
     jitter: 0.5,
 };
 
+/// Live session with its number of connections, as [`View::sessions`] returns it.
 type SessionLoad = (Epoch, Arc<Session>, u64);
+
+/// Totals of all apps, and the load of each session.
+struct ClusterLoad {
+    counts: ConnectionCounts,
+    sessions: Vec<SessionLoad>,
+}
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -90,6 +96,7 @@ async fn list(
     if is_of_app && !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
+
     let view = api.backend.view();
     let look = async {
         Ok(if is_of_app {
@@ -98,30 +105,28 @@ async fn list(
             view.sessions()
         })
     };
-    let Some((sessions, revision, shows)) = fresh.read_whole(view, look).await? else {
+    let Some(sessions) = fresh.read_whole(view, look).await? else {
         return api.pass_on(&uri, &fresh).await;
     };
+
     let drains = api.backend.view().drains();
-    let gateways = bodies(&sessions, &drains, &leases(&*api.backend).await);
+    let gateways = bodies(&sessions.value, &drains, &leases(&*api.backend).await);
     let absent = drains
         .keys()
         .filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
     let drained_absent = absent.map(ToString::to_string).collect();
+
     let list = Gateways {
         gateways,
         backoff: BACKOFF,
-        revision,
+        revision: sessions.revision,
     };
-    Ok(shows.json(
-        StatusCode::OK,
-        &with_carriers(
-            &GatewayList {
-                list,
-                drained_absent,
-            },
-            &sessions,
-        ),
-    ))
+    let list = GatewayList {
+        list,
+        drained_absent,
+    };
+    let body = with_carriers(&list, &sessions.value);
+    Ok(sessions.headers.json(StatusCode::OK, &body))
 }
 
 /// `GET /v1/stats`
@@ -136,12 +141,12 @@ async fn stats(
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
+
     let view = api.backend.view();
-    let Some(((counts, sessions), revision, shows)) =
-        fresh.read_whole(view, async { Ok(count(view)) }).await?
-    else {
+    let Some(read) = fresh.read_whole(view, async { Ok(count(view)) }).await? else {
         return api.pass_on(&uri, &fresh).await;
     };
+
     // Checked after the read, which may have brought the first app.
     if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
         let Some(state) = api.backend.state() else {
@@ -149,32 +154,21 @@ async fn stats(
         };
         let stats = stats_of(&*api.backend, &state, caller.tenant.app()).await;
         let body = with_carriers(&stats, &sessions_of(&state, caller.tenant.app()).value);
-        return Ok(RevisionHeaders {
-            revision: Some(stats.revision),
-            ..shows
-        }
-        .json(StatusCode::OK, &body));
+        let headers = read.headers.with_revision(stats.revision);
+        return Ok(headers.json(StatusCode::OK, &body));
     }
-    let gateways = bodies(
-        &sessions,
-        &api.backend.view().drains(),
-        &leases(&*api.backend).await,
-    );
-    let ConnectionCounts { connections, users } = counts;
-    let topics = topics(&api).await;
-    Ok(shows.json(
-        StatusCode::OK,
-        &with_carriers(
-            &Stats {
-                connections,
-                users,
-                topics,
-                gateways,
-                revision,
-            },
-            &sessions,
-        ),
-    ))
+
+    let ClusterLoad { counts, sessions } = read.value;
+    let gateways = bodies(&sessions, &view.drains(), &leases(&*api.backend).await);
+    let stats = Stats {
+        connections: counts.connections,
+        users: counts.users,
+        topics: topics(&api).await,
+        gateways,
+        revision: read.revision,
+    };
+    let body = with_carriers(&stats, &sessions);
+    Ok(read.headers.json(StatusCode::OK, &body))
 }
 
 /// Body whose list `gateways` may name carriers. The released struct has no place for them.
@@ -193,6 +187,7 @@ fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> Wit
     if carriers.is_empty() {
         return WithCarriers::Without(body);
     }
+
     let mut body = serde_json::to_value(body).expect("bodies of ours have a JSON form");
     for gateway in body["gateways"].as_array_mut().into_iter().flatten() {
         if let Some(carrier) = gateway["epoch"]
@@ -219,26 +214,23 @@ fn wants_all_apps(caller: &Caller, query: &Query) -> Result<bool, Error> {
 
 /// Totals of one app. Only directory nodes count by app.
 async fn stats_of(backend: &dyn Backend, state: &Directory, app: Option<&str>) -> Stats {
-    let (
-        counts,
-        AtRevision {
-            value: sessions,
-            revision,
-        },
-    ) = (state.stats_of(app), sessions_of(state, app));
-    let gateways = bodies(&sessions, &backend.view().drains(), &leases(backend).await);
+    let counts = state.stats_of(app);
+    let sessions = sessions_of(state, app);
+    let drains = backend.view().drains();
+    let gateways = bodies(&sessions.value, &drains, &leases(backend).await);
     let topics = Some(state.topic_count_of(app));
+
     Stats {
         connections: counts.connections,
         users: counts.users,
         topics,
         gateways,
-        revision,
+        revision: sessions.revision,
     }
 }
 
-/// Live sessions without the streams of other apps, each with the number of its connections in one
-/// app.
+/// Live sessions without the session streams of other apps, each with the number of its
+/// connections in one app.
 fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLoad>> {
     let shown = state
         .sessions()
@@ -261,29 +253,34 @@ async fn topics(api: &Api) -> Option<u64> {
     if let Some(state) = api.backend.state() {
         return Some(state.topic_count());
     }
+
     let asked = api
         .backend
         .pass_on("/v1/stats?consistency=cached&all_apps=true");
-    let told = Deadline::after(TOPICS_WITHIN)
+    let answer = Deadline::after(TOPICS_WITHIN)
         .limit(asked)
         .await
         .ok()?
         .ok()?;
-    let stats: Stats = serde_json::from_slice(&told.body).ok()?;
+    let stats: Stats = serde_json::from_slice(&answer.body).ok()?;
     stats.topics
 }
 
 /// Reads counts and sessions at the same revision. If changes are too frequent, their revisions may
 /// differ slightly, and the older one is returned.
-fn count(view: &dyn View) -> AtRevision<(ConnectionCounts, Vec<SessionLoad>)> {
+fn count(view: &dyn View) -> AtRevision<ClusterLoad> {
     let mut tries = 0;
     loop {
         tries += 1;
-        let (counts, sessions) = (view.counts(), view.sessions());
+        let counts = view.counts();
+        let sessions = view.sessions();
         if counts.revision == sessions.revision || tries == ONE_REVISION_TRIES {
             let revision = counts.revision.min(sessions.revision);
             return AtRevision {
-                value: (counts.value, sessions.value),
+                value: ClusterLoad {
+                    counts: counts.value,
+                    sessions: sessions.value,
+                },
                 revision,
             };
         }
@@ -304,14 +301,18 @@ fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64
     let draining = |session: &Session| drains.contains_key(&session.gateway);
     // The weight of a gateway is higher with fewer clients. Adding one gives an empty gateway a
     // finite weight. Drained gateways have none.
-    let inverse = |session: &Session, connections: u64| match draining(session) {
-        true => 0.0,
-        false => 1.0 / (connections as f64 + 1.0),
+    let inverse = |session: &Session, connections: u64| {
+        if draining(session) {
+            0.0
+        } else {
+            1.0 / (connections as f64 + 1.0)
+        }
     };
     let sum: f64 = sessions
         .iter()
         .map(|(_, session, connections)| inverse(session, *connections))
         .sum();
+
     let mut gateways: Vec<Gateway> = sessions
         .iter()
         .map(|(epoch, session, connections)| Gateway {
@@ -330,6 +331,7 @@ fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64
             api: session.addresses.api.as_deref().map(str::to_owned),
         })
         .collect();
+
     gateways.sort_by(|a, b| a.id.cmp(&b.id));
     gateways
 }

@@ -10,14 +10,14 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
-use switchboard_directory::{ApiKey, KeyHash, Revision, Role, scope};
+use switchboard_directory::{ApiKey, KeyHash, Role, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_wire::request::DirectoryRequest;
 
-use super::members;
+use super::admin_changes;
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
 use crate::extract::read::Freshness;
@@ -29,10 +29,6 @@ use crate::{Api, Error};
 
 /// Start of the text of every key, so that people and secret scanners recognise one.
 const PREFIX: &str = "swk_";
-
-/// Maximum wait for this process to see a change of the keys. So a caller can use a new key, and a
-/// revoked one is refused, as soon as this process has answered.
-const SHOWN_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -60,7 +56,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         // A key can revoke itself, and does nothing after that.
         rule: Rule::of_all_apps(Role::Admin)
-            .minding_its_end()
+            .checking_validity()
             .audited("key.revoke"),
         parameters: &[parameter::KEY],
         answers: &[Success::empty(204, "The key is revoked.")],
@@ -83,6 +79,7 @@ async fn create(
     target.set(body.name.as_str());
     let tenant = owner(app.as_deref(), tenant)?;
     target.set_app(&tenant);
+
     let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random::secret()));
     let key = key(&body, KeyHash::of(&text), clock::wall_ms())?;
     tenant.find(&api).await?;
@@ -91,20 +88,19 @@ async fn create(
         ..key
     };
     let details = details(&key).value;
+
     match api.ask(DirectoryRequest::PutKey(key)).await? {
         Answer::Changed(Ok(revision)) => {
-            show(&api, revision).await;
-            let answer = InApp::new(
-                tenant.app(),
-                KeyCreated {
-                    key: text,
-                    details,
-                    revision,
-                },
-            );
+            admin_changes::until_applied(&api, revision).await;
+            let created = KeyCreated {
+                key: text,
+                details,
+                revision,
+            };
+            let answer = InApp::new(tenant.app(), created);
             Ok(RevisionHeaders::revision(revision).json(StatusCode::CREATED, &answer))
         }
-        Answer::Changed(Err(refused)) => Err(members::refused(refused)),
+        Answer::Changed(Err(refused)) => Err(admin_changes::refused(refused)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
 }
@@ -119,14 +115,9 @@ fn owner(in_body: Option<&str>, selected: Tenant) -> Result<Tenant, Error> {
     }
 }
 
-/// Waits until this process has applied a change.
-pub(crate) async fn show(api: &Api, revision: Revision) {
-    // Otherwise the change is shown later.
-    let _ = api.backend.view().reach(revision, SHOWN_WITHIN).await;
-}
-
 fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
     let name = request::name("name", &body.name)?;
+
     let mut roles = body
         .roles
         .iter()
@@ -141,6 +132,7 @@ fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
             all_roles()
         )));
     }
+
     Ok(ApiKey {
         name,
         hash,
@@ -174,11 +166,14 @@ pub(super) fn patterns(list: &str, texts: &[String]) -> Result<Vec<Arc<str>>, Er
             texts.len()
         )));
     }
-    let pattern = |(index, text): (usize, &String)| match is_user(text) {
-        true => Ok(text.as_str().into()),
-        false => Err(Error::bad_request(format!(
-            "{list}[{index}]: {text:?} is no pattern of 1 to {USER_BYTES_MAX} bytes without control characters"
-        ))),
+
+    let pattern = |(index, text): (usize, &String)| {
+        if !is_user(text) {
+            return Err(Error::bad_request(format!(
+                "{list}[{index}]: {text:?} is no pattern of 1 to {USER_BYTES_MAX} bytes without control characters"
+            )));
+        }
+        Ok(text.as_str().into())
     };
     texts.iter().enumerate().map(pattern).collect()
 }
@@ -204,14 +199,12 @@ fn end(body: &KeyBody, now_ms: u64) -> Result<Option<u64>, Error> {
             let ttl = humantime::parse_duration(text.trim())
                 .ok()
                 .filter(|ttl| *ttl >= Duration::from_millis(1));
-            let why = || {
-                Error::bad_request(format!(
-                    "ttl: {text:?} is not a duration with a unit, such as 12h or 90d"
-                ))
+            let Some(ttl) = ttl else {
+                let why =
+                    format!("ttl: {text:?} is not a duration with a unit, such as 12h or 90d");
+                return Err(Error::bad_request(why));
             };
-            Ok(Some(
-                now_ms.saturating_add(clock::millis(ttl.ok_or_else(why)?)),
-            ))
+            Ok(Some(now_ms.saturating_add(clock::millis(ttl))))
         }
     }
 }
@@ -238,28 +231,32 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Re
         value: (),
         revision: view.revision(),
     };
-    let ((), revision, shows) = fresh.read(api.backend.view(), now).await?;
+    let read = fresh.read(api.backend.view(), now).await?;
     let keys = api
         .backend
         .keys()
         .map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
+
     let keys = keys
         .iter()
         .filter(|key| !tenant.is_named() || tenant.owns(&key.name))
         .map(|key| details(key))
         .collect();
-    Ok(shows.json(StatusCode::OK, &KeyList { keys, revision }))
+    let list = KeyList {
+        keys,
+        revision: read.revision,
+    };
+    Ok(read.headers.json(StatusCode::OK, &list))
 }
 
 /// `DELETE /v1/keys/{name}`
 async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
     let name = request::name("name", name.text())?;
-    match api
-        .ask(DirectoryRequest::RemoveKey {
-            name: tenant.stored(&name),
-        })
-        .await?
-    {
+    let remove = DirectoryRequest::RemoveKey {
+        name: tenant.stored(&name),
+    };
+
+    match api.ask(remove).await? {
         Answer::Changed(Err(ChangeRefused {
             kind: ChangeRefusal::NoMember,
             ..
@@ -267,10 +264,10 @@ async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result
             Error::new(ErrorCode::NotFound, format!("there is no key {name}")).applied(Applied::No),
         ),
         Answer::Changed(Ok(revision)) => {
-            show(&api, revision).await;
-            Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+            admin_changes::until_applied(&api, revision).await;
+            Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
         }
-        Answer::Changed(Err(refused)) => Err(members::refused(refused)),
+        Answer::Changed(Err(refused)) => Err(admin_changes::refused(refused)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
 }

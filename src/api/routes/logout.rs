@@ -49,13 +49,12 @@ async fn post(
     let user = tenant.user(user.text())?;
     let body: LogoutBody = request::json_or_default(request, &api.limits).await?;
     let revocation = revocation(&body, clock::wall_ms())?;
-    match api
-        .ask(DirectoryRequest::RevokeTokens {
-            user: Arc::clone(&user),
-            revocation,
-        })
-        .await?
-    {
+
+    let revoke = DirectoryRequest::RevokeTokens {
+        user: Arc::clone(&user),
+        revocation,
+    };
+    match api.ask(revoke).await? {
         Answer::Changed(Ok(revision)) => {
             let answer = LogoutAnswer {
                 user: scope::bare(&user).to_owned(),
@@ -78,17 +77,20 @@ fn revocation(body: &LogoutBody, now_ms: u64) -> Result<Revocation, Error> {
             ))
         }),
     };
+
     let issued_before_ms = time("issued_before", &body.issued_before, now_ms)?;
     if issued_before_ms > now_ms {
         let why =
             "issued_before: it is in the future, so the user could not sign in again before that";
         return Err(Error::bad_request(why));
     }
+
     let until_ms = time("until", &body.until, now_ms.saturating_add(KEPT_MS))?;
     if until_ms <= now_ms {
         let why = "until: it is past; give the time at which the last of these tokens has expired by itself";
         return Err(Error::bad_request(why));
     }
+
     Ok(Revocation {
         issued_before_ms,
         until_ms,

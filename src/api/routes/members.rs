@@ -8,14 +8,14 @@ use switchboard_directory::Revision;
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_wire::http::{
-    AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRemoved, MemberRole,
+    AddMemberBody, Applied, LeaderAnswer, MemberAnswer, MemberRemoved, MemberRole,
     TransferLeaderBody,
 };
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange};
 use switchboard_wire::request::DirectoryRequest;
 
-use super::keys;
-use super::store_moves::{self, ChangeWithStore};
+use super::admin_changes::{self, refused};
+use super::store_moves::{self, ChangeWithStore, StoreOutcome};
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
 use crate::extract::request::{self, Segment};
@@ -84,19 +84,22 @@ async fn add(
     let AddMemberBody { id, peer, role } =
         request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(id.to_string());
-    check_id("id", id)?;
+
+    request::check_node_id("id", id)?;
     check_address(&peer)?;
     if role == MemberRole::Removed {
         return Err(Error::bad_request(
             "role: `removed` is no role of a new node; learner or voter is",
         ));
     }
+
     let revision = change(&api, GroupChange::Add { id, peer })
         .await?
         .map_err(refused)?;
     if role == MemberRole::Learner {
         return Ok(member(StatusCode::OK, id, role, revision, None));
     }
+
     match change(&api, GroupChange::Promote { id }).await? {
         Ok(revision) => Ok(member(StatusCode::OK, id, role, revision, None)),
         Err(ChangeRefused {
@@ -139,33 +142,41 @@ async fn remove(
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let id = member_id(&id)?;
-    let mut fate = store_moves::earlier_loss(&api, id).await.map(Err);
+    let mut outcome = store_moves::earlier_loss(&api, id)
+        .await
+        .map(StoreOutcome::Lost);
+
     let change = ChangeWithStore::remove(&api, id, store_moves::keeps_messages(&headers)?).await?;
     let revision = change.revision;
+
     if change.loss.is_some() || change.former.is_some_and(|store| store.node == id) {
-        if change.loss.is_none() && change.fate(&api, id).is_err() {
-            keys::show(&api, revision).await;
+        // A move looks like a loss until this process has applied the change.
+        if change.loss.is_none() && !change.outcome(&api, id).is_moved() {
+            admin_changes::until_applied(&api, revision).await;
         }
-        fate = Some(change.fate(&api, id));
+        outcome = Some(change.outcome(&api, id));
         store_moves::until_replaced(&api, id).await;
         change.check_kept(&api)?;
     }
-    let messages_kept = fate.as_ref().map(Result::is_ok);
-    let moved = |node| format!("the message store has moved to node {node} with all its messages");
-    let message = fate.map(|fate| fate.map_or_else(|loss| loss, moved));
+
+    let messages_kept = outcome.as_ref().map(StoreOutcome::is_moved);
+    let message = outcome.map(|outcome| match outcome {
+        StoreOutcome::Moved { node } => {
+            format!("the message store has moved to node {node} with all its messages")
+        }
+        StoreOutcome::Lost(loss) => loss,
+    });
     let member = MemberAnswer {
         id,
         role: MemberRole::Removed,
         revision,
         message,
     };
-    Ok(RevisionHeaders::revision(revision).json(
-        StatusCode::OK,
-        &MemberRemoved {
-            member,
-            messages_kept,
-        },
-    ))
+    let answer = MemberRemoved {
+        member,
+        messages_kept,
+    };
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
 /// `POST /v1/cluster/transfer-leader`
@@ -177,17 +188,16 @@ async fn transfer_leader(
     let TransferLeaderBody { to } =
         request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(to.to_string());
-    check_id("to", to)?;
+    request::check_node_id("to", to)?;
+
     let revision = change(&api, GroupChange::TransferLeader { to })
         .await?
         .map_err(refused)?;
-    Ok(RevisionHeaders::revision(revision).json(
-        StatusCode::OK,
-        &LeaderAnswer {
-            leader: to,
-            revision,
-        },
-    ))
+    let answer = LeaderAnswer {
+        leader: to,
+        revision,
+    };
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
 /// Requests a change of the group from the leader.
@@ -205,47 +215,21 @@ fn member(
     revision: Revision,
     message: Option<String>,
 ) -> Response {
-    RevisionHeaders::revision(revision).json(
-        status,
-        &MemberAnswer {
-            id,
-            role,
-            revision,
-            message,
-        },
-    )
-}
-
-/// Error for a refused change, also of other things than members.
-pub(crate) fn refused(refused: ChangeRefused) -> Error {
-    let code = match refused.kind {
-        ChangeRefusal::NoMember => ErrorCode::NotFound,
-        _ => ErrorCode::Conflict,
+    let answer = MemberAnswer {
+        id,
+        role,
+        revision,
+        message,
     };
-    let passes = !matches!(
-        refused.kind,
-        ChangeRefusal::NoMember | ChangeRefusal::Conflict
-    );
-    Error::new(code, refused.why)
-        .temporary(passes)
-        .applied(Applied::No)
-}
-
-pub(super) fn check_id(field: &str, id: u64) -> Result<(), Error> {
-    if id > 0 {
-        Ok(())
-    } else {
-        Err(Error::bad_request(format!(
-            "{field}: 0 is no node id; they begin with 1"
-        )))
-    }
+    RevisionHeaders::revision(revision).json(status, &answer)
 }
 
 fn member_id(id: &Segment) -> Result<u64, Error> {
     let id = id.text().parse().map_err(|_| {
         Error::bad_request(format!("member: {:?} is no node id, a number", id.text()))
     })?;
-    check_id("member", id).map(|()| id)
+    request::check_node_id("member", id)?;
+    Ok(id)
 }
 
 fn check_address(peer: &str) -> Result<(), Error> {

@@ -78,6 +78,7 @@ async fn embedded_rules(api: &Api, query: &Query) -> Result<Arc<MessageRules>, E
     Freshness::from_query(query, &api.limits)?
         .freshen(api.backend.view())
         .await?;
+
     let rules = api.backend.view().message_rules();
     if rules.store().is_some_and(|store| store.is_external) {
         let why = "the cluster keeps its messages in Redis; use the backups of Redis, such as its RDB files";
@@ -100,6 +101,7 @@ async fn save(State(api): State<Api>, query: Query, request: Request) -> Result<
         export,
         encoder: Some(BackupEncoder::default()),
     };
+
     // The first page comes before the status, so a store that is down gives an error with a reason.
     let first = download
         .next()
@@ -115,6 +117,7 @@ async fn save(State(api): State<Api>, query: Query, request: Request) -> Result<
             next.inspect_err(|error| tracing::warn!(%error, "a backup of the messages broke off"))?;
         Ok::<_, StoreError>(next.map(|bytes| (bytes, (download, stop))))
     });
+
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (
@@ -122,11 +125,8 @@ async fn save(State(api): State<Api>, query: Query, request: Request) -> Result<
             "attachment; filename=\"switchboard.messages\"",
         ),
     ];
-    Ok((
-        headers,
-        Body::from_stream(stream::iter(first.map(Ok)).chain(rest)),
-    )
-        .into_response())
+    let body = Body::from_stream(stream::iter(first.map(Ok)).chain(rest));
+    Ok((headers, body).into_response())
 }
 
 /// Backup on its way to a caller. The store holds nothing for it between two pages.
@@ -144,9 +144,11 @@ impl Download {
         let (Some(export), Some(encoder)) = (self.export.take(), &mut self.encoder) else {
             return Ok(self.encoder.take().map(|encoder| encoder.end().into()));
         };
+
         let generation = export.generation;
         let page = self.api.backend.store().export(export).await?;
         self.export = page.next.map(|from| Export { generation, from });
+
         let mut streams = self.names.saved(page.parts);
         // Messages of removed apps stay out.
         streams.retain(|stream| stream.app.is_some());
@@ -165,6 +167,7 @@ async fn restore(
         .await
         .expect("decoding does not panic");
     let frames = frames.map_err(|error| Error::bad_request(format!("body: {error}")))?;
+
     let names = StreamNames::new(embedded_rules(&api, &query).await?);
     let mut total = MessagesRestored::default();
     for frame in frames {
@@ -174,11 +177,12 @@ async fn restore(
             .collect();
         if !imports.is_empty() {
             let counts = api.backend.store().import(imports).await;
-            total.add(results(counts.map_err(|error| {
-                Error::of_store_read(&error).applied(Applied::Unknown)
-            })?));
+            let counts =
+                counts.map_err(|error| Error::of_store_read(&error).applied(Applied::Unknown))?;
+            total.add(results(counts));
         }
     }
+
     Ok(answer::json(StatusCode::OK, &total))
 }
 
@@ -199,9 +203,11 @@ fn import_of(
             part: saved.part,
         });
     }
+
     total.without_rule += saved.part.entries.len() as u64;
     total.first_without_rule.get_or_insert_with(|| {
-        let (noun, name) = (if saved.is_topic { "topic" } else { "user" }, &saved.name);
+        let noun = if saved.is_topic { "topic" } else { "user" };
+        let name = &saved.name;
         match saved.app.as_deref() {
             Some(app) => format!(
                 "the {noun} {name:?} of the app {}",

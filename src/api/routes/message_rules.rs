@@ -11,7 +11,7 @@ use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COU
 use switchboard_directory::{
     MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope,
 };
-use switchboard_push::view::{AtRevision, VIEW_AGE_MAX, View};
+use switchboard_push::view::{AtRevision, View};
 use switchboard_wire::http::{
     Applied, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreDetails,
     MessageStoreReport, StoreEngine,
@@ -19,7 +19,7 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 
-use super::{keys, members, store_report};
+use super::{admin_changes, keys, store_report};
 use crate::answer::RevisionHeaders;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
@@ -89,14 +89,20 @@ pub(crate) const ROUTES: &[Route] = &[
 /// `GET /v1/message-rules`: every process has all rules.
 async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let (all, revision, shows) = fresh.read(api.backend.view(), rules_of).await?;
-    let rules = all
+    let read = fresh.read(api.backend.view(), rules_of).await?;
+
+    let rules = read
+        .value
         .of_app(tenant.app())
         .iter()
         .flat_map(|of_app| &of_app.rules)
         .map(|rule| details(rule))
         .collect();
-    Ok(shows.json(StatusCode::OK, &MessageRuleList { rules, revision }))
+    let list = MessageRuleList {
+        rules,
+        revision: read.revision,
+    };
+    Ok(read.headers.json(StatusCode::OK, &list))
 }
 
 fn rules_of(view: &dyn View) -> AtRevision<Arc<MessageRules>> {
@@ -115,10 +121,9 @@ async fn put(
     request: Request,
 ) -> Result<Response, Error> {
     let name = tenant.stored(&request::name("name", name.text())?);
-    let rule = rule(
-        name,
-        &request::json(request, api.limits.body_bytes_max, &api.limits).await?,
-    )?;
+    let body = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let rule = rule(name, &body)?;
+
     let answer = details(&rule);
     let revision = change(&api, RuleRequest::Put(Arc::new(rule))).await?;
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
@@ -128,13 +133,15 @@ async fn put(
 async fn remove(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
     let name = tenant.stored(&request::name("name", name.text())?);
     let revision = change(&api, RuleRequest::Remove(name)).await?;
-    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+    Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
 }
 
 /// `GET /v1/message-store`
 async fn get_store(State(api): State<Api>, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let (all, _, shows) = fresh.read(api.backend.view(), rules_of).await?;
+    let read = fresh.read(api.backend.view(), rules_of).await?;
+    let all = read.value;
+
     let mut report = MessageStoreReport {
         place: store_details(all.store()),
         ..MessageStoreReport::default()
@@ -143,35 +150,28 @@ async fn get_store(State(api): State<Api>, query: Query) -> Result<Response, Err
         report.in_use = Some(all.apps().any(|app| !app.rules.is_empty()));
         store_report::complete(&mut report, api.backend.store(), fresh.within()).await;
     }
-    Ok(shows.json(StatusCode::OK, &report))
+    Ok(read.headers.json(StatusCode::OK, &report))
 }
 
 /// Requests a change from the leader, and waits until it is in force.
 async fn change(api: &Api, request: RuleRequest) -> Result<Revision, Error> {
     let revision = match api.ask(DirectoryRequest::Rule(request)).await? {
-        Answer::Changed(changed) => changed.map_err(members::refused)?,
+        Answer::Changed(changed) => changed.map_err(admin_changes::refused)?,
         other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
     };
-    until_in_force(api, revision).await;
+    admin_changes::until_in_force(api, revision).await;
     Ok(revision)
 }
 
-/// Waits until this process shows a change. A push uses a view of at most [`VIEW_AGE_MAX`], so
-/// every push after the answer obeys the change.
-pub(super) async fn until_in_force(api: &Api, revision: Revision) {
-    tokio::join!(keys::show(api, revision), tokio::time::sleep(VIEW_AGE_MAX));
-}
-
 fn rule(name: Arc<str>, body: &MessageRuleBody) -> Result<MessageRule, Error> {
-    let (topics, users) = (
-        keys::patterns("topics", &body.topics)?,
-        keys::patterns("users", &body.users)?,
-    );
+    let topics = keys::patterns("topics", &body.topics)?;
+    let users = keys::patterns("users", &body.users)?;
     if topics.is_empty() && users.is_empty() {
         return Err(Error::bad_request(
             "topics, users: name at least one pattern, such as room:* or *",
         ));
     }
+
     let retention = Retention {
         count: limit("count", body.count, &RETAINED_COUNT)?.unwrap_or(Retention::DEFAULT.count),
         age_s: limit("age_s", body.age_s, &RETAINED_AGE_S)?.unwrap_or(Retention::DEFAULT.age_s),
@@ -192,37 +192,25 @@ fn limit(
     range: &RangeInclusive<u32>,
 ) -> Result<Option<u32>, Error> {
     let Some(value) = value else { return Ok(None) };
-    let refused = || {
-        Error::bad_request(format!(
-            "{field}: {} to {}, not {value}",
-            range.start(),
-            range.end()
-        ))
-    };
-    u32::try_from(value)
-        .ok()
-        .filter(|value| range.contains(value))
-        .map(Some)
-        .ok_or_else(refused)
+    if let Ok(value) = u32::try_from(value)
+        && range.contains(&value)
+    {
+        return Ok(Some(value));
+    }
+
+    let why = format!("{field}: {} to {}, not {value}", range.start(), range.end());
+    Err(Error::bad_request(why))
 }
 
 fn details(rule: &MessageRule) -> MessageRuleDetails {
     let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
-    let (
-        name,
-        Retention {
-            count,
-            age_s,
-            bytes,
-        },
-    ) = (scope::bare(&rule.name).to_owned(), rule.retention);
     MessageRuleDetails {
-        name,
+        name: scope::bare(&rule.name).to_owned(),
         topics: texts(&rule.topics),
         users: texts(&rule.users),
-        count,
-        age_s,
-        bytes,
+        count: rule.retention.count,
+        age_s: rule.retention.age_s,
+        bytes: rule.retention.bytes,
     }
 }
 

@@ -47,6 +47,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
 /// `GET /v1/message-streams?limit=`
 async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
     let count_max = u32::try_from(query.limit(PAGE, api.limits.page_max)?).unwrap_or(u32::MAX);
+
     // The store also answers without a majority. Only the names of the latest apps may then lack.
     let confirmed = api.backend.view().refresh(LINEARIZE_MAX).await;
     let rules = api.backend.view().message_rules();
@@ -57,6 +58,7 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Re
     } else {
         rules.store().map(|_| String::new())
     };
+
     let survey = match prefix {
         Some(prefix) => survey(&api, prefix, count_max).await?,
         None => confirmed.map(|()| Survey::default())?,
@@ -65,7 +67,8 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Re
 }
 
 async fn survey(api: &Api, prefix: String, count_max: u32) -> Result<Survey, Error> {
-    let (deadline, mut survey) = (Deadline::after(SURVEY_WITHIN), Survey::default());
+    let deadline = Deadline::after(SURVEY_WITHIN);
+    let mut survey = Survey::default();
     loop {
         let query = SurveyQuery {
             prefix: prefix.clone(),
@@ -78,6 +81,7 @@ async fn survey(api: &Api, prefix: String, count_max: u32) -> Result<Survey, Err
             .survey(query)
             .await
             .map_err(|error| Error::of_store_read(&error))?;
+
         survey.merge(step, count_max);
         if survey.next.is_none() || deadline.has_passed() {
             return Ok(survey);
@@ -91,41 +95,29 @@ fn described(survey: &Survey, rules: &MessageRules) -> StreamList {
         .apps()
         .map(|of_app| (StreamName::app_part(of_app.generation), &**of_app))
         .collect();
+
     let mut sums = BTreeMap::<Option<&str>, AppSize>::new();
     for (part, size) in &survey.apps {
-        sums.entry(
-            by_part
-                .get(part)
-                .map(|of_app| of_app.id().unwrap_or(DEFAULT_APP)),
-        )
-        .or_default()
-        .add(*size);
+        let app = by_part
+            .get(part)
+            .map(|of_app| of_app.id().unwrap_or(DEFAULT_APP));
+        sums.entry(app).or_default().add(*size);
     }
-    let sum = |(
-        app,
-        AppSize {
-            streams,
-            messages,
-            bytes,
-        },
-    ): (Option<&str>, AppSize)| AppStreams {
+    let sum = |(app, size): (Option<&str>, AppSize)| AppStreams {
         app: app.map(str::to_owned),
-        streams,
-        messages,
-        bytes,
+        streams: size.streams,
+        messages: size.messages,
+        bytes: size.bytes,
     };
     let mut apps: Vec<AppStreams> = sums.into_iter().map(sum).collect();
     apps.sort_by_key(|app| Reverse(app.bytes));
-    let details = |StreamSize {
-                       key,
-                       messages,
-                       bytes,
-                   }: &StreamSize| {
+
+    let details = |size: &StreamSize| {
         let StreamName {
             generation,
             kind,
             name,
-        } = StreamName::parse(key)?;
+        } = StreamName::parse(&size.key)?;
         let app = by_part.get(&StreamName::app_part(generation))?.id();
         Some(StreamDetails {
             app: app.unwrap_or(DEFAULT_APP).to_owned(),
@@ -134,10 +126,11 @@ fn described(survey: &Survey, rules: &MessageRules) -> StreamList {
             rule: rules
                 .rule(kind, &scope::stored(app, name))
                 .map(|rule| scope::bare(&rule.name).to_owned()),
-            messages: *messages,
-            bytes: *bytes,
+            messages: size.messages,
+            bytes: size.bytes,
         })
     };
+
     StreamList {
         streams: survey.largest.iter().filter_map(details).collect(),
         apps,

@@ -118,14 +118,8 @@ async fn read_inbox(
     user: Segment,
     query: Query,
 ) -> Result<Response, Error> {
-    read(
-        &api,
-        &caller,
-        StreamKind::Inbox,
-        &caller.tenant.user(user.text())?,
-        &query,
-    )
-    .await
+    let user = caller.tenant.user(user.text())?;
+    read(&api, &caller, StreamKind::Inbox, &user, &query).await
 }
 
 /// `GET /v1/topics/{topic}/messages?since=&last=&limit=`
@@ -135,14 +129,8 @@ async fn read_topic(
     topic: Segment,
     query: Query,
 ) -> Result<Response, Error> {
-    read(
-        &api,
-        &caller,
-        StreamKind::Topic,
-        &caller.tenant.topic(topic.text())?,
-        &query,
-    )
-    .await
+    let topic = caller.tenant.topic(topic.text())?;
+    read(&api, &caller, StreamKind::Topic, &topic, &query).await
 }
 
 /// `DELETE /v1/users/{user}/messages`
@@ -175,6 +163,7 @@ async fn read(
     if start != Start::Now {
         check_payloads(caller)?;
     }
+
     let stream = stream_of(api.backend.view(), kind, name)
         .await?
         .ok_or_else(|| no_rule(kind, name))?;
@@ -193,14 +182,11 @@ fn no_rule(kind: StreamKind, name: &str) -> Error {
     } else {
         ("topic", "--topics")
     };
+
     let remedy = format!("add one with `switchboard messages rules set NAME {flag} PATTERN`");
-    Error::new(
-        ErrorCode::Conflict,
-        format!(
-            "no message rule covers the {noun} {:?}; {remedy}",
-            scope::bare(name)
-        ),
-    )
+    let name = scope::bare(name);
+    let why = format!("no message rule covers the {noun} {name:?}; {remedy}");
+    Error::new(ErrorCode::Conflict, why)
 }
 
 /// Checks that the key may see payloads. `read` alone is the role of dashboards, and `push` alone
@@ -218,6 +204,7 @@ async fn delete(api: &Api, kind: StreamKind, name: &str) -> Result<Response, Err
     let stream = covered
         .or_else(|| former_stream(api, kind, name))
         .ok_or_else(|| no_rule(kind, name))?;
+
     let deleted = api
         .backend
         .store()
@@ -234,13 +221,13 @@ async fn delete(api: &Api, kind: StreamKind, name: &str) -> Result<Response, Err
 fn former_stream(api: &Api, kind: StreamKind, stored: &str) -> Option<Stream> {
     let (app, name) = scope::split(stored);
     let generation = api.backend.view().message_rules().of_app(app)?.generation;
+    let name = StreamName {
+        generation,
+        kind,
+        name,
+    };
     Some(Stream {
-        key: StreamName {
-            generation,
-            kind,
-            name,
-        }
-        .key(),
+        key: name.key(),
         retention: WIDEST,
     })
 }

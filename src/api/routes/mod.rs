@@ -1,5 +1,6 @@
 //! Routes of the API, each declared beside its handler.
 
+mod admin_changes;
 pub(crate) mod apps;
 pub(crate) mod audit;
 pub(crate) mod bans;
@@ -7,6 +8,7 @@ pub(crate) mod batch;
 pub(crate) mod calls;
 pub(crate) mod connections;
 pub(crate) mod control;
+pub(crate) mod cursor;
 pub(crate) mod drain;
 pub(crate) mod gateways;
 pub(crate) mod keys;

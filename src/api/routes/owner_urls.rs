@@ -23,20 +23,15 @@ pub(super) async fn respond(
 ) -> Response {
     let headers = RevisionHeaders::revision(revision);
     let owner = |result: &OpAnswer| {
-        result
-            .error
-            .as_ref()?
-            .owner
-            .as_ref()?
-            .connection
-            .parse::<ConnectionId>()
-            .ok()
+        let owner = result.error.as_ref()?.owner.as_ref()?;
+        owner.connection.parse::<ConnectionId>().ok()
     };
     let owners: Vec<_> = results
         .iter()
         .enumerate()
         .filter_map(|(index, result)| Some((index, owner(result)?)))
         .collect();
+
     // An owner is granted after its session was opened and attached.
     let granted = |result: &OpAnswer| Some(result.error.as_ref()?.owner.as_ref()?.granted);
     let epochs = owners.iter().map(|(_, id)| id.epoch);
@@ -44,17 +39,17 @@ pub(super) async fn respond(
         return headers.json(StatusCode::OK, answer);
     };
     let _ = view.reach(newest, REACH_WITHIN).await;
+
     let mut answer = serde_json::to_value(answer).expect("an answer has a JSON form");
     for (index, id) in owners {
         let Some(session) = view.session(id.epoch).value else {
             continue;
         };
-        if let Some(url) = session
-            .attachment
-            .as_ref()
-            .map_or(&session.addresses.url, |of| &of.url)
-            .as_deref()
-        {
+        let url = match &session.attachment {
+            Some(attachment) => &attachment.url,
+            None => &session.addresses.url,
+        };
+        if let Some(url) = url.as_deref() {
             answer["results"][index]["error"]["owner"]["url"] = url.into();
         }
     }

@@ -103,30 +103,24 @@ async fn livez() -> Response {
 
 /// `GET /readyz`: whether the process is ready for traffic.
 async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
-    match api.backend.ready() {
-        Ok(()) => Ok(answer::json(
-            StatusCode::OK,
-            &Ready {
-                ready: true,
-                warning: api.backend.warning(),
-            },
-        )),
-        Err(why) => Err(Error::new(ErrorCode::Unavailable, why)),
+    if let Err(why) = api.backend.ready() {
+        return Err(Error::new(ErrorCode::Unavailable, why));
     }
+
+    let ready = Ready {
+        ready: true,
+        warning: api.backend.warning(),
+    };
+    Ok(answer::json(StatusCode::OK, &ready))
 }
 
 /// `GET /metrics`
 async fn metrics(State(api): State<Api>) -> Response {
     crate::app_metrics::follow(&api.process, &api.backend.apps());
     let text = telemetry::render(&api.process);
-    (
-        [(
-            header::CONTENT_TYPE,
-            "text/plain; version=0.0.4; charset=utf-8",
-        )],
-        text,
-    )
-        .into_response()
+
+    let content_type = "text/plain; version=0.0.4; charset=utf-8";
+    ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
 /// `GET /v1/info`
@@ -140,6 +134,7 @@ async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Respo
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
+
     let cluster = cluster_of(&api).await?;
     Ok(RevisionHeaders::revision(cluster.applied).json(StatusCode::OK, &cluster))
 }
@@ -152,7 +147,7 @@ pub(crate) async fn cluster_of(api: &Api) -> Result<Cluster, Error> {
     {
         Ok(Ok(Answer::Cluster(cluster))) => Ok(cluster),
         Ok(Ok(other)) => Err(crate::unexpected(&other)),
-        Ok(Err(failure)) => Err(Error::of_question(&failure)),
+        Ok(Err(failure)) => Err(Error::of_read(&failure)),
         Err(_) => Err(Error::new(
             ErrorCode::Timeout,
             "no directory node answered in time",

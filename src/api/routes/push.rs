@@ -25,8 +25,8 @@ use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 pub(crate) use answers::Outcome;
-use answers::outcome_label;
-use body::{KEY_BYTES_MAX, PushBody, PushId};
+use answers::{CompletedPush, outcome_label};
+use body::{KEY_BYTES_MAX, PushAddress, PushBody, PushId};
 
 const MESSAGE: Content =
     Content::borrowing::<PushBody<'_>>(r#"{"event":"hello","data":"from a service"}"#, |example| {
@@ -114,7 +114,7 @@ async fn to_user(
 ) -> Result<Response, Error> {
     let user = Caller::of(request.extensions())?.tenant.user(user.text())?;
     let id = PushId::of(request.headers(), &["user", &user])?;
-    push(&api, (Ok(Target::User(user)), id, None), &query, request).await
+    push(&api, Ok(Target::User(user)), id, None, &query, request).await
 }
 
 /// `POST /v1/connections/{id}/push`
@@ -130,7 +130,7 @@ async fn to_connection(
         .ok_or_else(|| no_such_connection(id.text(), api.backend.view()));
     let if_match = request::if_match(request.headers(), "epoch of the connection")?;
     let id = PushId::of(request.headers(), &["connection", id.text()])?;
-    push(&api, (target, id, if_match), &query, request).await
+    push(&api, target, id, if_match, &query, request).await
 }
 
 /// `POST /v1/topics/{topic}/push`
@@ -144,53 +144,50 @@ async fn to_topic(
         .tenant
         .topic(topic.text())?;
     let id = PushId::of(request.headers(), &["topic", &topic])?;
-    push(&api, (Ok(Target::Topic(topic)), id, None), &query, request).await
+    push(&api, Ok(Target::Topic(topic)), id, None, &query, request).await
 }
 
 /// `POST /v1/broadcast`
 async fn to_all(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Error> {
     let tenant = &Caller::of(request.extensions())?.tenant;
     let id = PushId::of(request.headers(), &[&tenant.stored("all")])?;
-    push(&api, (Ok(tenant.everybody()), id, None), &query, request).await
+    push(&api, Ok(tenant.everybody()), id, None, &query, request).await
 }
 
-/// Target of a single push, its id, and the epoch that its connection must have. An invalid body
-/// goes before an error in the place of the target.
-type Address = (Result<Target, Error>, PushId, Option<Epoch>);
-
-/// Carries out a single push.
+/// Carries out a single push. `if_match` is the epoch that its connection must have. An error in
+/// `target` is reported only if the body is valid.
 fn push(
     api: &Api,
-    (target, id, if_match): Address,
+    target: Result<Target, Error>,
+    id: PushId,
+    if_match: Option<Epoch>,
     query: &Query,
     request: Request,
 ) -> impl Future<Output = Result<Response, Error>> {
-    let (trace, caller) = (
-        request::trace(&request),
-        Caller::of(request.extensions()).cloned(),
-    );
+    let trace = request::trace(&request);
+    let caller = Caller::of(request.extensions()).cloned();
     let body = request::json_text(request, api.limits.push_bytes_max, &api.limits);
+
     async move {
-        let (caller, fresh) = (caller?, Freshness::of_push(query, &api.limits)?);
+        let caller = caller?;
+        let fresh = Freshness::of_push(query, &api.limits)?;
+
+        // The block keeps the body and its fields out of the rest of the future.
         let mut requests = {
-            // Pushes have their own setting for the size of the body.
-            let beyond = |error: Error| {
-                if error.is_too_large() {
-                    error.beyond("push_bytes_max")
-                } else {
-                    error
-                }
+            let body = body.await.map_err(Error::for_push_body)?;
+            let fields: PushBody<'_> = body.parse().map_err(Error::for_push_body)?;
+            let address = PushAddress {
+                target: target?,
+                id,
             };
-            let body = body.await.map_err(beyond)?;
-            let fields: PushBody<'_> = body.parse().map_err(beyond)?;
-            let request =
-                fields.request(&body.bytes, (target?, id), &caller.tenant, &api.limits)?;
+            let request = fields.request(&body.bytes, address, &caller.tenant, &api.limits)?;
             [PushRequest {
                 if_match,
                 trace,
-                ..caller.sends(request)
+                ..caller.with_sender(request)
             }]
         };
+
         fresh.prepare(api.backend.view(), &mut requests).await?;
         let route = match requests[0].target {
             Target::User(_) => "user",
@@ -201,8 +198,9 @@ fn push(
             Target::Session(_) | Target::Processes(_) => "session",
         };
         let results = send(api, route, &requests).await;
-        let report = results[0].as_ref().map_err(Clone::clone)?;
-        Ok(answers::single((&requests[0], report)))
+
+        let pushed = CompletedPush::of(&requests[0], &results[0])?;
+        Ok(answers::single(pushed))
     }
 }
 
@@ -215,9 +213,11 @@ pub(crate) async fn send(
     if requests.is_empty() {
         return Batch::new();
     }
+
     let began = Instant::now();
     cache::remember(&*api.backend, requests).await;
     let results = api.backend.push(requests).await;
+
     api.metrics
         .pushes(route, began.elapsed(), results.iter().map(outcome_label));
     results

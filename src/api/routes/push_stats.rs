@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use switchboard_directory::Role;
+use switchboard_directory::{Epoch, Role, Session};
 use switchboard_wire::http::{FailingGateway, Member, PushResults, PushStats};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
@@ -21,7 +21,10 @@ use crate::rule::Rule;
 use crate::{Api, Error, answer};
 
 /// Name of a process, with its results if it has answered.
-type Report = (String, Option<PushResults>);
+struct Report {
+    name: String,
+    results: Option<PushResults>,
+}
 
 const LOCAL: &[parameter::Parameter] = &[parameter::query(
     "local",
@@ -49,50 +52,52 @@ async fn get(State(api): State<Api>, query: Query) -> Result<Response, Error> {
         .pushes()
         .stats(api.backend.view(), &api.audit.name);
     let mut outages = api.backend.pushes().outages(&api.audit.name);
+
     if !query.parsed("local")?.unwrap_or(false) {
         let (nodes, gateways) = join(of_nodes(&api), of_gateways(&api)).await;
         let reports: Vec<Report> = nodes.into_iter().chain(gateways).collect();
-        outages.extend(
-            reports
-                .iter()
-                .flat_map(|(_, results)| results)
-                .flat_map(|it| &it.outages)
-                .cloned(),
-        );
+        for results in reports.iter().filter_map(|report| report.results.as_ref()) {
+            outages.extend_from_slice(&results.outages);
+        }
         add(&mut stats, reports.into_iter());
     }
+
     stats.without_deliver_url = without_deliver_url(&api);
     outages.sort_by_key(|outage| outage.age_ms);
     let shared_deliver_url = shared_urls::names(api.backend.view());
-    Ok(answer::json(
-        StatusCode::OK,
-        &PushResults {
-            stats,
-            outages,
-            shared_deliver_url,
-        },
-    ))
+    let results = PushResults {
+        stats,
+        outages,
+        shared_deliver_url,
+    };
+    Ok(answer::json(StatusCode::OK, &results))
 }
 
 /// Asks the other directory nodes.
 async fn of_nodes(api: &Api) -> Vec<Report> {
     let Ok(cluster) = process::cluster_of(api).await else {
-        return vec![("all directory nodes".to_owned(), None)];
+        return vec![Report {
+            name: "all directory nodes".to_owned(),
+            results: None,
+        }];
     };
+
     let named = cluster
         .members
         .iter()
         .map(|member| (format!("node {}", member.id), member));
     let others = named.filter(|(name, _)| **name != *api.audit.name);
-    join_all(others.map(|(name, member)| async move { (name, of_node(api, member).await) })).await
+    let asked = others.map(|(name, member)| async move {
+        let results = of_node(api, member).await;
+        Report { name, results }
+    });
+    join_all(asked).await
 }
 
 async fn of_node(api: &Api, member: &Member) -> Option<PushResults> {
     for NodeApi { url, http } in api.backend.nodes()?.of(member) {
-        let (url, within) = (
-            format!("{url}/v1/cluster/pushes?local=true"),
-            api.limits.gateway_timeout,
-        );
+        let url = format!("{url}/v1/cluster/pushes?local=true");
+        let within = api.limits.gateway_timeout;
         if let Ok(answer) = http
             .request(Method::GET, &url, HeaderMap::new(), Bytes::new(), within)
             .await
@@ -106,49 +111,50 @@ async fn of_node(api: &Api, member: &Member) -> Option<PushResults> {
 /// Asks the other gateways. Custom gateways take no pushes from services.
 async fn of_gateways(api: &Api) -> Vec<Report> {
     let sessions = api.backend.view().sessions().value;
-    let own = sessions
-        .iter()
-        .filter(|(_, session, _)| session.addresses.peer.is_some());
-    let named =
-        own.map(|(epoch, session, _)| (format!("gateway {}", session.gateway), *epoch, session));
-    let asked = named.filter(|(name, ..)| **name != *api.audit.name).map(
-        |(name, epoch, session)| async move {
-            let ask = |ask| {
-                api.backend
-                    .ask_gateway(epoch, session, ask, api.limits.gateway_timeout)
-            };
-            let Some(GatewayAnswer::PushStats(stats)) = ask(GatewayAsk::PushStats).await else {
-                return (name, None);
-            };
-            let mut results = PushResults {
-                stats,
-                outages: Vec::new(),
-                shared_deliver_url: Vec::new(),
-            };
-            if results
-                .stats
-                .intervals
-                .iter()
-                .any(|counts| counts.unavailable > 0)
-                && let Some(GatewayAnswer::PushOutages(outages)) =
-                    ask(GatewayAsk::PushOutages).await
-            {
-                results.outages = outages;
-            }
-            (name, Some(results))
-        },
-    );
+
+    let mut asked = Vec::new();
+    for (epoch, session, _) in &sessions {
+        let name = format!("gateway {}", session.gateway);
+        if session.addresses.peer.is_some() && *name != *api.audit.name {
+            asked.push(async move {
+                let results = of_gateway(api, *epoch, session).await;
+                Report { name, results }
+            });
+        }
+    }
     join_all(asked).await
+}
+
+async fn of_gateway(api: &Api, epoch: Epoch, session: &Session) -> Option<PushResults> {
+    let within = api.limits.gateway_timeout;
+    let ask = |ask| api.backend.ask_gateway(epoch, session, ask, within);
+    let GatewayAnswer::PushStats(stats) = ask(GatewayAsk::PushStats).await? else {
+        return None;
+    };
+
+    let mut outages = Vec::new();
+    if stats.intervals.iter().any(|counts| counts.unavailable > 0)
+        && let Some(GatewayAnswer::PushOutages(reported)) = ask(GatewayAsk::PushOutages).await
+    {
+        outages = reported;
+    }
+
+    Some(PushResults {
+        stats,
+        outages,
+        shared_deliver_url: Vec::new(),
+    })
 }
 
 /// Adds the results of other processes.
 fn add(sum: &mut PushStats, reports: impl Iterator<Item = Report>) {
     let mut failing = std::mem::take(&mut sum.failing);
-    for (name, results) in reports {
+    for Report { name, results } in reports {
         let Some(PushResults { stats, .. }) = results else {
             sum.unknown.push(name);
             continue;
         };
+
         for (sum, counts) in sum
             .intervals
             .iter_mut()
@@ -163,6 +169,7 @@ fn add(sum: &mut PushStats, reports: impl Iterator<Item = Report>) {
         }
         failing.extend(stats.failing);
     }
+
     sum.failing = by_gateway(failing);
     sum.unknown.sort();
 }
@@ -170,6 +177,7 @@ fn add(sum: &mut PushStats, reports: impl Iterator<Item = Report>) {
 /// One entry for each gateway: its latest failure, with the pushes of all processes.
 fn by_gateway(mut failing: Vec<FailingGateway>) -> Vec<FailingGateway> {
     failing.sort_by_key(|one| one.age_ms);
+
     let mut merged = BTreeMap::<String, FailingGateway>::new();
     for one in failing {
         let pushes = one.pushes;
@@ -193,6 +201,7 @@ fn without_deliver_url(api: &Api) -> Vec<String> {
     let closed = sessions.filter(|session| {
         session.addresses.peer.is_none() && session.addresses.deliver_url.is_none()
     });
+
     let mut names: Vec<_> = closed.map(|session| session.gateway.to_string()).collect();
     names.sort();
     names

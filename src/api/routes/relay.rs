@@ -24,6 +24,7 @@ pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<
     let Some(id) = query.parsed::<u64>("directory_node")? else {
         return Ok(None);
     };
+
     if api.limits.access.keys != KeyPolicy::Ignored {
         // A node that has just started accepts the keys on its disk, which may be revoked. The
         // other node would trust it.
@@ -31,23 +32,22 @@ pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<
             .keys()
             .map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
     }
+
     let members = process::cluster_of(api).await?.members;
     let member = members.iter().find(|member| member.id == id);
     let member = member.ok_or_else(|| {
         Error::bad_request(format!("directory_node: there is no directory node {id}"))
     })?;
+
     let others = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
         .filter(|(name, _)| name != "directory_node");
     let others = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(others)
         .finish();
+
+    let ways = api.backend.nodes().map(|nodes| nodes.of(member));
     let mut why = String::from("it has no address");
-    for NodeApi { url, http } in api
-        .backend
-        .nodes()
-        .map(|nodes| nodes.of(member))
-        .unwrap_or_default()
-    {
+    for NodeApi { url, http } in ways.unwrap_or_default() {
         let url = format!("{url}{}?{others}", uri.path());
         match http
             .stream(&url, HeaderMap::new(), RELAYED_WITHIN, RELAYED_WITHIN)
@@ -57,6 +57,7 @@ pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<
             Err(error) => why = error.to_string(),
         }
     }
+
     Err(Error::new(
         ErrorCode::Unavailable,
         format!("node {id} does not answer: {why}"),
@@ -64,33 +65,25 @@ pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<
 }
 
 fn relayed(answer: ResponseStream, id: u64) -> Response {
-    let names = [
+    let status = answer.status;
+    let mut headers = HeaderMap::new();
+    for name in [
         header::CONTENT_TYPE,
         header::CONTENT_LENGTH,
         header::CONTENT_DISPOSITION,
         header::RETRY_AFTER,
-    ];
-    let names = names
-        .into_iter()
-        .chain([answer::X_REVISION, answer::X_STALENESS]);
-    let headers = names.filter_map(|name| {
-        answer
-            .headers
-            .get(&name)
-            .cloned()
-            .map(|value| (name, value))
-    });
-    let (status, headers) = (
-        answer.status,
-        headers.chain([(X_NODE, id.into())]).collect::<HeaderMap>(),
-    );
+        answer::X_REVISION,
+        answer::X_STALENESS,
+    ] {
+        if let Some(value) = answer.headers.get(&name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    headers.insert(X_NODE, id.into());
+
     let next = async |mut answer: ResponseStream| {
         Ok::<_, ClientError>(answer.chunk().await?.map(|part| (part, answer)))
     };
-    (
-        status,
-        headers,
-        Body::from_stream(stream::try_unfold(answer, next)),
-    )
-        .into_response()
+    let body = Body::from_stream(stream::try_unfold(answer, next));
+    (status, headers, body).into_response()
 }

@@ -57,16 +57,12 @@ async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, 
         KeyPolicy::Required if credentials::has_key(&headers) => Some(find()?),
         KeyPolicy::Required => None,
     };
+
     let keys = match policy {
         KeyPolicy::Ignored => KeyUse::Ignored,
         KeyPolicy::Accepted => KeyUse::Accepted,
         KeyPolicy::Required => KeyUse::Required,
     };
-    Ok(answer::json(
-        StatusCode::OK,
-        &Rights {
-            keys,
-            key: key.map(|key| keys::details(&key)),
-        },
-    ))
+    let key = key.map(|key| keys::details(&key));
+    Ok(answer::json(StatusCode::OK, &Rights { keys, key }))
 }

@@ -38,11 +38,24 @@ macro_rules! body {
 
         impl $name {
             /// Request for a session, with this identity of the process.
-            pub(super) fn opening(&self, nonce: Option<String>, attempt: u64) -> Result<http::OpenSessionBody, Error> {
-                let deliver_url =
-                    with_options(self.deliver_url.as_deref(), self.deliver_secret.as_deref(), self.deliver_batches)?;
-                let (gateway, url, lease_ms) = (self.gateway.clone(), self.url.clone(), self.lease_ms);
-                Ok(http::OpenSessionBody { gateway, nonce, url, deliver_url, lease_ms, attempt })
+            pub(super) fn opening(
+                &self,
+                nonce: Option<String>,
+                attempt: u64,
+            ) -> Result<http::OpenSessionBody, Error> {
+                let deliver_url = with_options(
+                    self.deliver_url.as_deref(),
+                    self.deliver_secret.as_deref(),
+                    self.deliver_batches,
+                )?;
+                Ok(http::OpenSessionBody {
+                    gateway: self.gateway.clone(),
+                    nonce,
+                    url: self.url.clone(),
+                    deliver_url,
+                    lease_ms: self.lease_ms,
+                    attempt,
+                })
             }
         }
     };
@@ -92,8 +105,10 @@ fn with_options(
     secret: Option<&str>,
     takes_batches: bool,
 ) -> Result<Option<String>, Error> {
-    let mut headers =
-        BTreeMap::from_iter(takes_batches.then(|| (TAKES_BATCHES.to_owned(), String::from("1"))));
+    let mut headers = BTreeMap::new();
+    if takes_batches {
+        headers.insert(TAKES_BATCHES.to_owned(), String::from("1"));
+    }
     if let Some(secret) = secret {
         if secret.trim().is_empty() {
             return Err(Error::bad_request(
@@ -104,6 +119,7 @@ fn with_options(
             .map_err(|error| Error::bad_request(format!("deliver_secret: {error}")))?;
         headers.insert(SIGNING_KEYS.to_owned(), keys.to_text());
     }
+
     let Some(url) = url else { return Ok(None) };
     check_url(url).map_err(|error| Error::bad_request(format!("deliver_url: {error}")))?;
     with_headers(url, &headers)

@@ -92,40 +92,60 @@ pub(crate) const ROUTES: &[Route] = &[
 async fn open(State(api): State<Api>, request: Request) -> Result<Response, Error> {
     let body: session_bodies::OpenSessionBody =
         request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    let (epoch, lease_ms) = open_new(&api, body.opening(body.nonce.clone(), body.attempt)?)
-        .await?
-        .map_err(not_opened)?;
+    let opening = body.opening(body.nonce.clone(), body.attempt)?;
+
+    let OpenedSession { epoch, lease_ms } = open_new(&api, opening).await?;
     let answer = shared_urls::warn(api.backend.view(), epoch, opened(epoch, lease_ms)).await;
     Ok(RevisionHeaders::revision(epoch).json(StatusCode::CREATED, &answer))
 }
 
-/// Error for a session that can't be opened with this request.
-pub(crate) fn not_opened(why: String) -> Error {
-    Error::bad_request(why).applied(Applied::No)
+struct OpenedSession {
+    epoch: Epoch,
+    lease_ms: u64,
 }
 
-/// Opens a session. Returns its epoch and its lease in milliseconds, or why this request can't open
-/// one.
-pub(crate) async fn open_new(
-    api: &Api,
-    body: OpenSessionBody,
-) -> Result<Result<(Epoch, u64), String>, Error> {
+/// Reason why a request has opened no session.
+pub(crate) enum OpenError {
+    /// The directory refuses this request, in its own words. One with a higher attempt may succeed.
+    Refused(String),
+    /// Any other error of the API.
+    Api(Error),
+}
+
+impl From<Error> for OpenError {
+    fn from(error: Error) -> Self {
+        Self::Api(error)
+    }
+}
+
+impl From<OpenError> for Error {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Refused(why) => Self::bad_request(why).applied(Applied::No),
+            OpenError::Api(error) => error,
+        }
+    }
+}
+
+async fn open_new(api: &Api, body: OpenSessionBody) -> Result<OpenedSession, OpenError> {
     if let Some(url) = &body.deliver_url {
         webhooks::check_destination(api, "deliver_url", url).await?;
     }
-    match api
-        .ask(DirectoryRequest::OpenSession(open_session(body)?))
-        .await?
-    {
-        Answer::Opened { epoch, lease_ms } => Ok(Ok((epoch, lease_ms.into()))),
-        Answer::Taken { epoch } => Err(Error::new(
-            ErrorCode::Conflict,
-            format!("another process holds a live session under this gateway id (s-{epoch})"),
-        )
-        .applied(Applied::No)
-        .with("session", format!("s-{epoch}"))),
-        Answer::NotOpened { why } => Ok(Err(why)),
-        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+
+    let request = DirectoryRequest::OpenSession(open_session(body)?);
+    match api.ask(request).await? {
+        Answer::Opened { epoch, lease_ms } => Ok(OpenedSession {
+            epoch,
+            lease_ms: lease_ms.into(),
+        }),
+        Answer::Taken { epoch } => {
+            let why =
+                format!("another process holds a live session under this gateway id (s-{epoch})");
+            let taken = Error::new(ErrorCode::Conflict, why).applied(Applied::No);
+            Err(taken.with("session", format!("s-{epoch}")).into())
+        }
+        Answer::NotOpened { why } => Err(OpenError::Refused(why)),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown).into()),
     }
 }
 
@@ -139,22 +159,17 @@ pub(crate) async fn open_after(
     former: Option<Epoch>,
     open: OpenSessionBody,
     higher_attempt: u64,
-) -> Result<Result<Epoch, String>, Error> {
-    let mut opened = open_new(api, open.clone()).await?;
-    if opened
-        .as_ref()
-        .is_ok_and(|(epoch, _)| former == Some(*epoch))
-    {
-        opened = open_new(
-            api,
-            OpenSessionBody {
-                attempt: higher_attempt,
-                ..open
-            },
-        )
-        .await?;
+) -> Result<Epoch, OpenError> {
+    let epoch = open_new(api, open.clone()).await?.epoch;
+    if former != Some(epoch) {
+        return Ok(epoch);
     }
-    Ok(opened.map(|(epoch, _)| epoch))
+
+    let again = OpenSessionBody {
+        attempt: higher_attempt,
+        ..open
+    };
+    Ok(open_new(api, again).await?.epoch)
 }
 
 fn opened(epoch: u64, lease_ms: u64) -> SessionBody {
@@ -183,11 +198,10 @@ fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
         .nonce
         .map(|nonce| request::name("nonce", &nonce))
         .transpose()?;
+
     if !lease::LEASES.contains(&Duration::from_millis(body.lease_ms.into())) {
-        let (shortest, longest) = (
-            clock::millis(*lease::LEASES.start()),
-            clock::millis(*lease::LEASES.end()),
-        );
+        let shortest = clock::millis(*lease::LEASES.start());
+        let longest = clock::millis(*lease::LEASES.end());
         return Err(request::not_within(
             "lease_ms",
             body.lease_ms,
@@ -198,6 +212,7 @@ fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
     if body.attempt == 0 {
         return Err(Error::bad_request("attempt: 0; the first one is 1"));
     }
+
     let addresses = GatewayAddresses {
         url: client_url(body.url.as_deref())?,
         api: None,
@@ -231,6 +246,7 @@ pub(crate) fn client_url(url: Option<&str>) -> Result<Option<Arc<str>>, Error> {
     let Some(url) = url.map(str::trim).filter(|url| !url.is_empty()) else {
         return Ok(None);
     };
+
     check_reachable_url(url).map_err(|why| Error::bad_request(format!("url: {why}")))?;
     text("url", url.to_owned()).map(Some)
 }
@@ -248,6 +264,7 @@ async fn renew(
             "the session is over: stop serving and open a new one",
         )
     };
+
     let epoch = session.session().ok_or_else(gone)?;
     let answer = renew_lease(&api, epoch, handled_revision)
         .await?
@@ -276,7 +293,9 @@ pub(crate) async fn renew_lease(
                 .iter()
                 .map(|request| request.connection.clone())
                 .collect();
-            let (serve_ms, draining) = (serve_ms(lease_ms), is_drained(api.backend.view(), epoch));
+
+            let serve_ms = serve_ms(lease_ms);
+            let draining = is_drained(api.backend.view(), epoch);
             Ok(Some(RenewAnswer {
                 lease_ms,
                 serve_ms,
@@ -310,17 +329,14 @@ async fn batch(
     let epoch = session
         .session()
         .ok_or_else(|| refused(&BatchRefused::Fenced))?;
+
     let answer = ops
         .batch(epoch, seq, api.limits.batch_ops_max)?
         .apply(&api)
         .await?;
-    Ok(owner_urls::respond(
-        api.backend.view(),
-        answer.revision,
-        &answer.results,
-        &answer,
-    )
-    .await)
+
+    let view = api.backend.view();
+    Ok(owner_urls::respond(view, answer.revision, &answer.results, &answer).await)
 }
 
 /// Operations of a request.
@@ -340,8 +356,9 @@ impl SessionOps {
     pub(crate) fn parse(ops: Vec<OpBody>, ops_max: usize) -> Result<Self, Error> {
         if ops.len() > ops_max {
             let message = format!("ops: {}; at most {ops_max} a batch", ops.len());
-            return Err(Error::too_large(message).beyond("batch_ops_max"));
+            return Err(Error::too_large(message).with_limit("batch_ops_max"));
         }
+
         let serials = ops.iter().map(|op| op.serial).collect();
         let ops = ops
             .into_iter()
@@ -353,14 +370,18 @@ impl SessionOps {
 
     /// Gives the names the scope of an app. An invalid name is empty, and stays so.
     pub(crate) fn in_app(mut self, tenant: &Tenant) -> Self {
+        if tenant.app().is_none() {
+            return self;
+        }
+
         let names = self.ops.iter_mut().flat_map(|op| match op {
             Op::Register(register) => std::slice::from_mut(&mut register.user),
             Op::Join { topics } | Op::Leave { topics } => topics.as_mut_slice(),
             Op::Unregister { .. } | Op::Meta { .. } => &mut [],
         });
-        names
-            .filter(|name| tenant.app().is_some() && !name.is_empty())
-            .for_each(|name| *name = tenant.stored(name));
+        for name in names.filter(|name| !name.is_empty()) {
+            *name = tenant.stored(name);
+        }
         self
     }
 
@@ -378,7 +399,7 @@ impl SessionOps {
                 "ops: {} with their topics, each of which counts; at most {ops_max} a batch",
                 batch.size()
             );
-            return Err(Error::too_large(message).beyond("batch_ops_max"));
+            return Err(Error::too_large(message).with_limit("batch_ops_max"));
         }
         Ok(SessionBatch { serials, batch })
     }
@@ -431,14 +452,12 @@ async fn end(
 
 /// Ends a session at the request of its process.
 pub(crate) async fn end_session(api: &Api, epoch: Epoch, fenced: bool) -> Result<Response, Error> {
-    match api
-        .ask(DirectoryRequest::EndSession {
-            epoch,
-            reason: Reason::Closed,
-            fenced,
-        })
-        .await?
-    {
+    let request = DirectoryRequest::EndSession {
+        epoch,
+        reason: Reason::Closed,
+        fenced,
+    };
+    match api.ask(request).await? {
         Answer::Ended { existed: _ } => Ok(StatusCode::NO_CONTENT.into_response()),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }

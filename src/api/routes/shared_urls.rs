@@ -1,5 +1,5 @@
-//! Sessions with the same `deliver_url`. Workers behind one port register it each for itself, and
-//! then get each other's pushes.
+//! Sessions with the same `deliver_url`. The worker processes of a web server behind one port each
+//! register it, and then get each other's pushes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,15 +50,28 @@ pub(super) fn names(view: &dyn View) -> Vec<String> {
 /// Adds a warning to the answer that opens a session, if that session shares its URL.
 pub(super) async fn warn<T>(view: &dyn View, epoch: Epoch, answer: T) -> Warned<T> {
     let _ = view.reach(epoch, REACH_WITHIN).await;
-    let warning = groups(view).find(|group| group.iter().any(|(of, _)| *of == epoch)).map(|group| {
-        let others: Vec<_> =
-            group.iter().filter(|(of, _)| *of != epoch).map(|(_, name)| &**name).take(NAMED_MAX).collect();
-        let others = others.join(", ");
-        tracing::warn!(epoch, others, "a new session has the deliver_url of another live one");
-        format!(
-            "deliver_url: it is also that of {others}, so pushes may reach the wrong process; give each process its \
-             own, or use a session stream"
-        )
-    });
+    let warning = shared_url_warning(view, epoch);
     Warned { answer, warning }
+}
+
+/// Logs and returns the warning, if the session shares its URL.
+fn shared_url_warning(view: &dyn View, epoch: Epoch) -> Option<String> {
+    let group = groups(view).find(|group| group.iter().any(|(member, _)| *member == epoch))?;
+    let others: Vec<_> = group
+        .iter()
+        .filter(|(member, _)| *member != epoch)
+        .map(|(_, name)| &**name)
+        .take(NAMED_MAX)
+        .collect();
+    let others = others.join(", ");
+
+    tracing::warn!(
+        epoch,
+        others,
+        "a new session has the deliver_url of another live one"
+    );
+    Some(format!(
+        "deliver_url: it is also that of {others}, so pushes may reach the wrong process; give \
+         each process its own, or use a session stream"
+    ))
 }

@@ -70,18 +70,16 @@ async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
+
     let fresh = Freshness::of_own_state(&query, &api.limits)?;
-    let revision = query.parsed("revision")?;
-    let check = query.parsed("check")?.unwrap_or(false);
+    let request = StateHashRequest {
+        revision: query.parsed("revision")?,
+        check: query.parsed("check")?.unwrap_or(false),
+        within: fresh.within(),
+    };
+
     fresh.freshen(api.backend.view()).await?;
-    let hash = api
-        .backend
-        .hash(StateHashRequest {
-            revision,
-            check,
-            within: fresh.within(),
-        })
-        .await?;
+    let hash = api.backend.hash(request).await?;
     Ok(RevisionHeaders::revision(hash.revision).json(StatusCode::OK, &hash))
 }
 
@@ -101,6 +99,7 @@ async fn backup(
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
+
     // The backup includes every change acknowledged before the request. With `consistency=cached`,
     // a node without a quorum sends its own state.
     Freshness::from_query(&query, &api.limits)?
@@ -112,6 +111,7 @@ async fn backup(
         bytes,
         parts,
     } = api.backend.backup().await?;
+
     // `Content-Length` shows the reader that a truncated backup is incomplete.
     let parts = parts.take_until(stop.cancelled_owned());
     let mut response = Body::from_stream(parts).into_response();
@@ -124,7 +124,7 @@ async fn backup(
         (header::CONTENT_DISPOSITION, CONTENT_DISPOSITION),
     ];
     response.headers_mut().extend(headers);
-    Ok(RevisionHeaders::revision(revision).onto(response))
+    Ok(RevisionHeaders::revision(revision).add_to(response))
 }
 
 impl From<StateError> for Error {
@@ -137,6 +137,7 @@ impl From<StateError> for Error {
             StateError::Busy => ErrorCode::RateLimited,
             StateError::Unavailable(_) => ErrorCode::Unavailable,
         };
+
         match refused {
             StateError::Passed { now } => Self::new(code, message).with("revision", now),
             _ => Self::new(code, message),

@@ -19,7 +19,7 @@ use switchboard_wire::peer::{Answer, GroupChange};
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::StoreAnswer;
 
-use super::{members, message_rules};
+use super::admin_changes;
 use crate::answer::{self, RevisionHeaders};
 use crate::audit::AuditTarget;
 use crate::extract::request;
@@ -77,6 +77,20 @@ pub(crate) const ROUTES: &[Route] = &[
     },
 ];
 
+/// Outcome for the messages of a store that had to leave its node.
+pub(super) enum StoreOutcome {
+    /// The store is on this node, with all its messages.
+    Moved { node: u64 },
+    /// The messages may be lost. The sentence names the cause and the remedy.
+    Lost(String),
+}
+
+impl StoreOutcome {
+    pub(super) fn is_moved(&self) -> bool {
+        matches!(self, Self::Moved { .. })
+    }
+}
+
 /// Change that has taken the embedded store along, if it had to.
 pub(super) struct ChangeWithStore {
     pub(super) revision: Revision,
@@ -128,7 +142,7 @@ impl ChangeWithStore {
             let (revision, loss) = match api.ask(request.clone()).await? {
                 Answer::Store(StoreAnswer::Moving) => continue,
                 Answer::Store(StoreAnswer::Lost { revision, why }) => (revision, Some(why)),
-                Answer::Changed(changed) => (changed.map_err(members::refused)?, None),
+                Answer::Changed(changed) => (changed.map_err(admin_changes::refused)?, None),
                 other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
             };
             return Ok(Self {
@@ -140,27 +154,26 @@ impl ChangeWithStore {
         }
     }
 
-    /// New node of the store that had to leave the node `left`, or a sentence on the loss of its
-    /// messages. This process has had time to show the change.
-    pub(super) fn fate(&self, api: &Api, left: u64) -> Result<u64, String> {
+    /// Outcome for the store that had to leave the node `left`. This process has had time to show
+    /// the change.
+    pub(super) fn outcome(&self, api: &Api, left: u64) -> StoreOutcome {
         let is_moved = |store: &StoreChoice| {
             store.node != left
                 && self
                     .former
                     .is_some_and(|former| former.generation == store.generation)
         };
+        let moved = api.backend.view().store_choice().filter(is_moved);
+
         // A leader of an earlier release reports no loss, and the answer of another may get lost.
-        let loss = match (
-            &self.loss,
-            api.backend.view().store_choice().filter(is_moved),
-        ) {
-            (None, Some(store)) => return Ok(store.node),
+        let loss = match (&self.loss, moved) {
+            (None, Some(store)) => return StoreOutcome::Moved { node: store.node },
             (Some(why), _) => format!("could not go along, so clients see a gap: {why}"),
             (None, None) => {
                 String::from("are not known to have gone along; the log of the leader tells")
             }
         };
-        Err(format!(
+        StoreOutcome::Lost(format!(
             "the stored messages of node {left} {loss}. {RESCUE}"
         ))
     }
@@ -171,15 +184,12 @@ impl ChangeWithStore {
         let Some(former) = self.former.filter(|_| self.must_keep) else {
             return Ok(());
         };
-        let Err(loss) = self.fate(api, former.node) else {
+        let StoreOutcome::Lost(loss) = self.outcome(api, former.node) else {
             return Ok(());
         };
 
-        Err(Error::new(
-            ErrorCode::Conflict,
-            format!("the change is made, but {loss}"),
-        )
-        .applied(Applied::Unknown))
+        let why = format!("the change is made, but {loss}");
+        Err(Error::new(ErrorCode::Conflict, why).applied(Applied::Unknown))
     }
 }
 
@@ -206,19 +216,21 @@ pub(super) fn keeps_messages(headers: &HeaderMap) -> Result<bool, Error> {
 /// Sentence on a loss that the first removal of a node may have reported, if this one repeats it.
 /// The directory records that a store began empty, but not which node had the former one.
 pub(super) async fn earlier_loss(api: &Api, node: u64) -> Option<String> {
-    api.backend
-        .view()
-        .store_choice()
-        .filter(|store| !store.is_external && store.generation > 0)?;
+    if embedded_store(api)?.generation == 0 {
+        return None;
+    }
+
     let Ok(Answer::Cluster(cluster)) = api.backend.ask(DirectoryRequest::Cluster).await else {
         return None;
     };
-    cluster.members.iter().all(|member| member.id != node).then(|| {
-        format!(
-            "node {node} was removed earlier, and the cluster has begun an empty message store at some time. If that \
-             node had the former one, its stored messages have not gone along. {RESCUE}"
-        )
-    })
+    if cluster.members.iter().any(|member| member.id == node) {
+        return None;
+    }
+
+    Some(format!(
+        "node {node} was removed earlier, and the cluster has begun an empty message store at some \
+         time. If that node had the former one, its stored messages have not gone along. {RESCUE}"
+    ))
 }
 
 /// Waits a moment for the store that replaces the one of a removed node, so that a restore or a
@@ -241,15 +253,19 @@ async fn move_store(
     let MessageStoreBody { node } =
         request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(node.to_string());
-    members::check_id("node", node)?;
+    request::check_node_id("node", node)?;
+
     let change = ChangeWithStore::move_to(&api, node, keeps_messages).await?;
-    message_rules::until_in_force(&api, change.revision).await;
+    admin_changes::until_in_force(&api, change.revision).await;
     change.check_kept(&api)?;
-    let left = change
-        .former
-        .map(|former| former.node)
-        .filter(|left| *left != node);
-    let message = left.and_then(|left| change.fate(&api, left).err());
+
+    let mut message = None;
+    if let Some(former) = change.former
+        && former.node != node
+        && let StoreOutcome::Lost(loss) = change.outcome(&api, former.node)
+    {
+        message = Some(loss);
+    }
     let answer = MessageStoreMoved {
         engine: StoreEngine::Embedded,
         node,
@@ -263,6 +279,7 @@ async fn compact(State(api): State<Api>) -> Result<Response, Error> {
     let refused = |why: &str| Error::new(ErrorCode::Conflict, why).applied(Applied::No);
     let of_redis =
         "the cluster keeps its messages in Redis; there, BGREWRITEAOF and BGSAVE rewrite the files";
+
     let compacted = match api.backend.view().store_choice() {
         None => {
             return Err(refused(
@@ -272,6 +289,7 @@ async fn compact(State(api): State<Api>) -> Result<Response, Error> {
         Some(store) if store.is_external => None,
         Some(_) => api.backend.store().compact().await,
     };
+
     let compacted = compacted
         .ok_or_else(|| refused(of_redis))?
         .map_err(|error| Error::of_store(&error))?;

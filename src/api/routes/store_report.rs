@@ -17,6 +17,7 @@ pub(super) async fn complete(
         .place
         .node
         .map_or_else(|| String::from("Redis"), |node| format!("node {node}"));
+
     let Ok(usage) = Deadline::after(within).limit(store.usage()).await else {
         let ms = within.as_millis();
         report.state = Some(StoreState::Unknown);
@@ -26,6 +27,7 @@ pub(super) async fn complete(
         ));
         return;
     };
+
     report.state = Some(state_of(&usage));
     report.message = match usage {
         Ok(Some(Usage {
@@ -34,8 +36,9 @@ pub(super) async fn complete(
             refusal,
             full_apps,
         })) => {
-            (report.bytes, report.bytes_max, report.full_apps) =
-                (Some(bytes), bytes_max, full_apps);
+            report.bytes = Some(bytes);
+            report.bytes_max = bytes_max;
+            report.full_apps = full_apps;
             refusal.or_else(|| shares_refusal(&report.full_apps))
         }
         Ok(None) if report.place.node.is_some() => Some(format!(

@@ -21,7 +21,7 @@ use switchboard_wire::http::{
 };
 
 use super::session_bodies::SyncBody;
-use super::sessions::{self, SessionBatch, SessionOps};
+use super::sessions::{self, OpenError, SessionBatch, SessionOps};
 use super::{owner_urls, shared_urls};
 use crate::answer::RevisionHeaders;
 use crate::extract::request;
@@ -59,29 +59,27 @@ async fn post(State(api): State<Api>, request: Request) -> Result<Response, Erro
         .as_deref()
         .map(|id| request::session("session", id))
         .transpose()?;
+
     if let Some(epoch) = former
         && may_be_former(api.backend.view(), epoch, &body.gateway).await
-        && let Some(response) = hold(&api, epoch, (ops, body.seq), &body.pending).await?
+        && let Some(response) = renew_and_apply(&api, epoch, ops, body.seq, &body.pending).await?
     {
         return Ok(response);
     }
+
     let epoch = replace(&api, former, body.opening(Some(body.nonce.clone()), 1)?).await?;
     let answer = first_answer(&api, epoch).await?;
     let headers = RevisionHeaders::revision(answer.revision);
-    Ok(headers.json(
-        StatusCode::OK,
-        &shared_urls::warn(api.backend.view(), epoch, answer).await,
-    ))
+    let answer = shared_urls::warn(api.backend.view(), epoch, answer).await;
+    Ok(headers.json(StatusCode::OK, &answer))
 }
 
 /// Checks the lists of a request.
 pub(crate) fn parse(api: &Api, ops: Vec<OpBody>, pending: &[Serial]) -> Result<SessionOps, Error> {
     let ops_max = api.limits.batch_ops_max;
     if pending.len() > ops_max {
-        return Err(
-            Error::too_large(format!("pending: {}; at most {ops_max}", pending.len()))
-                .beyond("batch_ops_max"),
-        );
+        let why = format!("pending: {}; at most {ops_max}", pending.len());
+        return Err(Error::too_large(why).with_limit("batch_ops_max"));
     }
     SessionOps::parse(ops, ops_max)
 }
@@ -117,42 +115,44 @@ async fn may_be_former(view: &dyn View, epoch: Epoch, gateway: &str) -> bool {
 }
 
 /// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
-async fn replace(api: &Api, former: Option<Epoch>, open: OpenSessionBody) -> Result<Epoch, Error> {
+async fn replace(
+    api: &Api,
+    former: Option<Epoch>,
+    open: OpenSessionBody,
+) -> Result<Epoch, OpenError> {
     // No revision of any cluster overtakes the time in microseconds.
     let highest = clock::wall_ms().saturating_mul(1000);
     let try_as = async |attempt| {
-        sessions::open_after(
-            api,
-            former,
-            OpenSessionBody {
-                attempt,
-                ..open.clone()
-            },
-            highest,
-        )
-        .await
+        let open = OpenSessionBody {
+            attempt,
+            ..open.clone()
+        };
+        sessions::open_after(api, former, open, highest).await
     };
 
     // Above all numbers that this process used before, and the same in every copy of the request.
-    if let Ok(epoch) = try_as(former.map_or(1, |epoch| epoch.saturating_add(1))).await? {
-        return Ok(epoch);
+    match try_as(former.map_or(1, |epoch| epoch.saturating_add(1))).await {
+        Err(OpenError::Refused(_)) => {}
+        result => return result,
     }
 
     // The gateway never got the answer to an earlier copy, and the session of that one is over.
     // Its number is below its epoch, and so below the current revision.
-    if let Ok(epoch) = try_as(api.backend.view().revision()).await? {
-        return Ok(epoch);
+    match try_as(api.backend.view().revision()).await {
+        Err(OpenError::Refused(_)) => {}
+        result => return result,
     }
 
     // The latest number was chosen for a session of an earlier cluster.
-    try_as(highest).await?.map_err(sessions::not_opened)
+    try_as(highest).await
 }
 
 /// Renews the lease of a session, and applies a batch to it; `None` if the session is over.
-pub(crate) async fn hold(
+pub(crate) async fn renew_and_apply(
     api: &Api,
     epoch: Epoch,
-    (ops, seq): (SessionOps, Option<u64>),
+    ops: SessionOps,
+    seq: Option<u64>,
     pending: &[Serial],
 ) -> Result<Option<Response>, Error> {
     let batch = ops.batch(epoch, seq, api.limits.batch_ops_max)?;
@@ -164,17 +164,12 @@ pub(crate) async fn hold(
     let Some(renewed) = renewed? else {
         return Ok(None);
     };
-    let granted = grants(api.backend.view(), epoch, pending).await;
+
+    let view = api.backend.view();
+    let granted = grants(view, epoch, pending).await;
     let answer = answer(epoch, renewed, applied, granted);
-    Ok(Some(
-        owner_urls::respond(
-            api.backend.view(),
-            answer.revision,
-            &answer.results,
-            &answer,
-        )
-        .await,
-    ))
+    let response = owner_urls::respond(view, answer.revision, &answer.results, &answer).await;
+    Ok(Some(response))
 }
 
 /// Applies a batch, unless it is empty.
@@ -182,6 +177,7 @@ async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Err
     if batch.is_empty() {
         return None;
     }
+
     let late = || {
         Error::new(
             ErrorCode::Timeout,
@@ -195,13 +191,11 @@ async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Err
 /// Revision of each grant, as far as this process has seen it.
 async fn grants(view: &dyn View, epoch: Epoch, pending: &[Serial]) -> Vec<Option<Revision>> {
     let grant = async |serial: &Serial| {
-        let found = view
-            .connection(ConnectionId {
-                epoch,
-                serial: *serial,
-            })
-            .await
-            .ok()?;
+        let id = ConnectionId {
+            epoch,
+            serial: *serial,
+        };
+        let found = view.connection(id).await.ok()?;
         found.value.map(|found| found.connection.granted)
     };
     join_all(pending.iter().map(grant)).await
@@ -223,6 +217,7 @@ fn answer(
         Some(Ok(done)) => (done.results, None),
         Some(Err(error)) => (Vec::new(), Some(error.into_body().error)),
     };
+
     SyncAnswer {
         session: format!("s-{epoch}"),
         serve_ms: renewed.serve_ms,

@@ -18,13 +18,13 @@ use futures_util::future::join_all;
 use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
-use switchboard_push::view::{AtRevision, TopicSessions};
+use switchboard_push::view::AtRevision;
 use switchboard_wire::http::{
     SubscribeAnswer, SubscribeBody, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
 };
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member};
 
-use super::connections::Cursor;
+use super::cursor::Cursor;
 use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -123,6 +123,7 @@ async fn list(
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
+
     let prefix = query.text("prefix").unwrap_or_default();
     let bytes_max = scope::topic_bytes_max(tenant.app());
     if prefix.len() > bytes_max {
@@ -131,11 +132,12 @@ async fn list(
         )));
     }
     let prefix = tenant.prefix(Some(prefix))?.unwrap_or_default();
+
     if !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
-    let (list, shows) = largest(&api, &fresh, &prefix, limit).await?;
-    Ok(shows.json(StatusCode::OK, &list))
+    let (list, headers) = largest(&api, &fresh, &prefix, limit).await?;
+    Ok(headers.json(StatusCode::OK, &list))
 }
 
 /// Topics with this prefix and the most subscribers, for a process that holds the complete state.
@@ -145,13 +147,15 @@ pub(crate) async fn largest(
     prefix: &str,
     limit: usize,
 ) -> Result<(TopicList, RevisionHeaders), Error> {
-    let (gateways, _, shows) = fresh
+    let sessions = fresh
         .read(api.backend.view(), |view| view.sessions())
         .await?;
-    let gateways: Vec<Gateway> = gateways
+    let gateways: Vec<Gateway> = sessions
+        .value
         .into_iter()
         .map(|(epoch, session, _)| (epoch, session))
         .collect();
+
     // A topic with many subscribers on few gateways is among the largest topics of one of them.
     let most = GatewayAsk::Most {
         prefix: prefix.to_owned(),
@@ -168,6 +172,7 @@ pub(crate) async fn largest(
     }
     also.sort();
     also.dedup();
+
     let ask = TopicsRequest {
         prefix: prefix.to_owned(),
         limit,
@@ -177,7 +182,11 @@ pub(crate) async fn largest(
         value: known,
         revision,
     } = api.backend.topics(ask).await?;
-    let (mut topics, at_least) = count(api, &known, &answering).await;
+
+    let SubscriberCounts {
+        mut topics,
+        at_least,
+    } = count(api, &known, &answering).await;
     topics.sort_by(|one, other| {
         other
             .connections
@@ -185,26 +194,25 @@ pub(crate) async fn largest(
             .then_with(|| one.topic.cmp(&other.topic))
     });
     topics.truncate(limit);
-    Ok((
-        TopicList {
-            topics,
-            at_least,
-            revision,
-        },
-        RevisionHeaders {
-            revision: Some(revision),
-            ..shows
-        },
-    ))
+
+    let list = TopicList {
+        topics,
+        at_least,
+        revision,
+    };
+    Ok((list, sessions.headers.with_revision(revision)))
 }
 
-/// Numbers of subscribers, and whether there may be more.
-pub(crate) async fn count(
-    api: &Api,
-    topics: &[Topic],
-    gateways: &[Gateway],
-) -> (Vec<TopicCount>, bool) {
-    let (mut counted, mut at_least) = (Vec::with_capacity(topics.len()), false);
+pub(crate) struct SubscriberCounts {
+    pub(crate) topics: Vec<TopicCount>,
+    /// Whether a gateway has not answered, so that there may be more subscribers.
+    at_least: bool,
+}
+
+/// Asks the gateways for the numbers of subscribers.
+pub(crate) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> SubscriberCounts {
+    let mut counted = Vec::with_capacity(topics.len());
+    let mut at_least = false;
     for topics in topics.chunks(COUNTS_MAX) {
         let names = topics
             .iter()
@@ -220,6 +228,7 @@ pub(crate) async fn count(
                 _ => None,
             })
             .collect();
+
         for (place, Topic { topic, sessions }) in topics.iter().enumerate() {
             let of = |epoch: &Epoch| answers.get(epoch).map(|counts| counts[place]);
             at_least |= sessions.iter().any(|epoch| of(epoch).is_none());
@@ -232,7 +241,11 @@ pub(crate) async fn count(
             });
         }
     }
-    (counted, at_least)
+
+    SubscriberCounts {
+        topics: counted,
+        at_least,
+    }
 }
 
 /// `GET /v1/topics/{topic}`: also answers for a topic without subscribers.
@@ -244,43 +257,38 @@ async fn get(
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let topic = tenant.topic(topic.text())?;
-    let (
-        TopicSessions {
-            sessions,
-            revision,
-            is_exact,
-        },
-        shows,
-    ) = fresh.read_topic(api.backend.view(), &topic).await?;
-    let (mut connections, mut at_least, mut gateways) = (0, false, Vec::new());
-    for ((_, session), answer) in ask_all(
-        &api,
-        &sessions,
-        &GatewayAsk::Counts(vec![Arc::clone(&topic)]),
-    )
-    .await
-    {
+
+    let read = fresh.read_topic(api.backend.view(), &topic).await?;
+    let is_exact = read.value.is_exact;
+    let ask = GatewayAsk::Counts(vec![Arc::clone(&topic)]);
+    let answers = ask_all(&api, &read.value.sessions, &ask).await;
+
+    let mut connections = 0;
+    let mut at_least = false;
+    let mut gateways = Vec::new();
+    for ((_, session), answer) in answers {
         let count = if let Some(GatewayAnswer::Counts(counts)) = answer {
             counts.first().copied().unwrap_or_default()
         } else {
+            // A silent gateway counts as one subscriber, if it is known to have the topic.
             at_least = true;
             is_exact.into()
         };
         connections += count;
-        gateways.extend((is_exact || count > 0).then(|| session.gateway.to_string()));
+        if is_exact || count > 0 {
+            gateways.push(session.gateway.to_string());
+        }
     }
     gateways.sort();
-    let topic = scope::bare(&topic).to_owned();
-    Ok(shows.json(
-        StatusCode::OK,
-        &TopicBody {
-            topic,
-            connections,
-            gateways,
-            at_least,
-            revision,
-        },
-    ))
+
+    let body = TopicBody {
+        topic: scope::bare(&topic).to_owned(),
+        connections,
+        gateways,
+        at_least,
+        revision: read.revision,
+    };
+    Ok(read.headers.json(StatusCode::OK, &body))
 }
 
 /// `GET /v1/topics/{topic}/members?limit=&cursor=`
@@ -294,34 +302,21 @@ async fn members(
     let topic = tenant.topic(topic.text())?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0);
-    let (
-        TopicSessions {
-            sessions: gateways,
-            revision,
-            ..
-        },
-        shows,
-    ) = fresh.read_topic(api.backend.view(), &topic).await?;
-    let Page {
-        members,
-        next,
-        unknown,
-    } = page(&api, &gateways, &topic, after, limit).await;
+
+    let read = fresh.read_topic(api.backend.view(), &topic).await?;
+    let page = page(&api, &read.value.sessions, &topic, after, limit).await;
+
     let member = |member: Member| TopicMember {
         user: scope::bare(&member.user).to_owned(),
         connection: member.id.to_string(),
     };
-    let members = members.into_iter().map(member).collect();
-    let next_cursor = next.map(|next| Cursor(next).to_string());
-    Ok(shows.json(
-        StatusCode::OK,
-        &TopicMembers {
-            members,
-            next_cursor,
-            unknown,
-            revision,
-        },
-    ))
+    let body = TopicMembers {
+        members: page.members.into_iter().map(member).collect(),
+        next_cursor: page.next.map(|next| Cursor(next).to_string()),
+        unknown: page.unknown,
+        revision: read.revision,
+    };
+    Ok(read.headers.json(StatusCode::OK, &body))
 }
 
 /// Page of subscribers.
@@ -346,6 +341,7 @@ pub(crate) async fn page(
         next: None,
         unknown: Vec::new(),
     };
+
     for (epoch, session) in gateways
         .iter()
         .filter(|(epoch, _)| after.is_none_or(|after| *epoch >= after.epoch))
@@ -369,6 +365,7 @@ pub(crate) async fn page(
                 page.unknown.push(session.gateway.to_string());
                 break;
             };
+
             if left == 0 {
                 page.next = page
                     .members
@@ -377,17 +374,20 @@ pub(crate) async fn page(
                     .map(|member| member.id);
                 break;
             }
+
             last = members.last().map(|member| member.id.serial).or(last);
-            let got = !members.is_empty();
+            let is_last_part = !more || members.is_empty();
             page.members.extend(members);
-            if !more || !got {
+            if is_last_part {
                 break;
             }
         }
+
         if page.next.is_some() {
             break;
         }
     }
+
     page.unknown.sort();
     page
 }
@@ -432,27 +432,21 @@ async fn change(
             topics.len()
         )));
     }
+
     let mut topics = caller.tenant.topics(&topics)?;
-    topics
-        .iter()
-        .try_for_each(|topic| caller.check_topic(topic))?;
+    for topic in &topics {
+        caller.check_topic(topic)?;
+    }
     topics.sort_unstable();
     topics.dedup();
+
     let view = api.backend.view();
-    let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let answer = subscriptions::change(
-        &api,
-        &user,
-        found,
-        &SubscriptionChange { topics, begins },
-        revision,
-    )
-    .await?;
-    Ok(RevisionHeaders {
-        revision: Some(answer.revision),
-        ..shows
-    }
-    .json(StatusCode::OK, &answer))
+    let found = fresh.read_found(view, view.user(&user)).await?;
+    let change = SubscriptionChange { topics, begins };
+    let answer = subscriptions::change(&api, &user, found.value, &change, found.revision).await?;
+
+    let headers = found.headers.with_revision(answer.revision);
+    Ok(headers.json(StatusCode::OK, &answer))
 }
 
 async fn ask_all<'g>(
@@ -461,14 +455,10 @@ async fn ask_all<'g>(
     ask: &GatewayAsk,
 ) -> Vec<(&'g Gateway, Option<GatewayAnswer>)> {
     let asked = gateways.iter().map(|gateway| async move {
+        let (epoch, session) = gateway;
         let answer = api
             .backend
-            .ask_gateway(
-                gateway.0,
-                &gateway.1,
-                ask.clone(),
-                api.limits.gateway_timeout,
-            )
+            .ask_gateway(*epoch, session, ask.clone(), api.limits.gateway_timeout)
             .await;
         (gateway, answer)
     });

@@ -63,12 +63,12 @@ async fn get(
     query: Query,
 ) -> Result<Response, Error> {
     let user = caller.tenant.user(user.text())?;
-    let (fresh, view) = (
-        Freshness::from_query(&query, &api.limits)?,
-        api.backend.view(),
-    );
-    let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let (counts, unknown) = ask_gateways(&api, found).await;
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let view = api.backend.view();
+
+    let found = fresh.read_found(view, view.user(&user)).await?;
+    let (counts, unknown) = ask_gateways(&api, found.value).await;
+
     let visible = counts
         .iter()
         .filter(|(topic, _)| !scope::bare(topic).is_empty() && caller.check_topic(topic).is_ok());
@@ -76,14 +76,12 @@ async fn get(
         topic: scope::bare(topic).to_owned(),
         connections: *count,
     });
-    Ok(shows.json(
-        StatusCode::OK,
-        &UserTopics {
-            topics: topics.collect(),
-            unknown,
-            revision,
-        },
-    ))
+    let body = UserTopics {
+        topics: topics.collect(),
+        unknown,
+        revision: found.revision,
+    };
+    Ok(found.headers.json(StatusCode::OK, &body))
 }
 
 /// Numbers of subscribed connections by topic, and the gateways that did not answer.
@@ -95,6 +93,7 @@ async fn ask_gateways(
     let groups: Vec<_> = found
         .chunk_by(|one, next| one.id.epoch == next.id.epoch)
         .collect();
+
     let mut asked = Vec::with_capacity(groups.len());
     for group in &groups {
         let ask = GatewayAsk::TopicsOf(group.iter().map(|found| found.id).collect());
@@ -106,13 +105,15 @@ async fn ask_gateways(
         ));
     }
     let answers = join_all(asked).await;
-    let (mut counts, mut unknown) = (BTreeMap::new(), Vec::new());
+
+    let mut counts = BTreeMap::new();
+    let mut unknown = Vec::new();
     for (group, answer) in groups.iter().zip(answers) {
         match answer {
             Some(GatewayAnswer::Most(topics)) => {
-                topics
-                    .into_iter()
-                    .for_each(|(topic, count)| *counts.entry(topic).or_default() += count);
+                for (topic, count) in topics {
+                    *counts.entry(topic).or_default() += count;
+                }
             }
             _ => unknown.push(group[0].session.gateway.to_string()),
         }

@@ -84,14 +84,13 @@ async fn get(
     query: Query,
 ) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
-    let (fresh, view) = (
-        Freshness::from_query(&query, &api.limits)?,
-        api.backend.view(),
-    );
-    let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let mut body = body(&user, &found, revision);
-    tell_last_seen(&*api.backend, &tenant, &fresh, [&mut body], revision).await;
-    Ok(shows.json(StatusCode::OK, &body))
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let view = api.backend.view();
+
+    let found = fresh.read_found(view, view.user(&user)).await?;
+    let mut body = body(&user, &found.value, found.revision);
+    add_last_seen(&*api.backend, &tenant, &fresh, [&mut body], found.revision).await;
+    Ok(found.headers.json(StatusCode::OK, &body))
 }
 
 /// `HEAD /v1/users/{user}`
@@ -102,17 +101,16 @@ async fn head(
     query: Query,
 ) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
-    let (fresh, view) = (
-        Freshness::from_query(&query, &api.limits)?,
-        api.backend.view(),
-    );
-    let (found, _, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let status = if found.is_empty() {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let view = api.backend.view();
+
+    let found = fresh.read_found(view, view.user(&user)).await?;
+    let status = if found.value.is_empty() {
         StatusCode::NOT_FOUND
     } else {
         StatusCode::OK
     };
-    Ok(shows.onto(status.into_response()))
+    Ok(found.headers.add_to(status.into_response()))
 }
 
 /// `POST /v1/users:lookup`
@@ -122,10 +120,9 @@ async fn lookup(
     query: Query,
     request: Request,
 ) -> Result<Response, Error> {
-    let (fresh, view) = (
-        Freshness::from_query(&query, &api.limits)?,
-        api.backend.view(),
-    );
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let view = api.backend.view();
+
     let UsersQuery { users } =
         request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
     if users.len() > api.limits.lookup_users_max {
@@ -134,13 +131,19 @@ async fn lookup(
             users.len(),
             api.limits.lookup_users_max
         );
-        return Err(Error::too_large(why).beyond("lookup_users_max"));
+        return Err(Error::too_large(why).with_limit("lookup_users_max"));
     }
+
     let users = caller.tenant.users(&users)?;
-    users.iter().try_for_each(|user| caller.check_user(user))?;
-    let (mut users, revision, shows) = fresh.read_found(view, look_all(view, users)).await?;
+    for user in &users {
+        caller.check_user(user)?;
+    }
+
+    let found = fresh.read_found(view, look_all(view, users)).await?;
+    let mut users = found.value;
+    let revision = found.revision;
     let newest = users.values().filter_map(|body| body.revision).max();
-    tell_last_seen(
+    add_last_seen(
         &*api.backend,
         &caller.tenant,
         &fresh,
@@ -148,7 +151,9 @@ async fn lookup(
         newest.unwrap_or(revision),
     )
     .await;
-    Ok(shows.json(StatusCode::OK, &UsersBody { users, revision }))
+
+    let body = UsersBody { users, revision };
+    Ok(found.headers.json(StatusCode::OK, &body))
 }
 
 /// `GET /v1/users/{user}/history`
@@ -160,20 +165,22 @@ async fn history(
 ) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let ((), revision, shows) = fresh
+
+    let read = fresh
         .read(api.backend.view(), |view| AtRevision {
             value: (),
             revision: view.revision(),
         })
         .await?;
     let history = Deadline::after(fresh.within())
-        .limit(api.backend.history(&user, revision))
+        .limit(api.backend.history(&user, read.revision))
         .await;
     let late = |_| Error::new(ErrorCode::Timeout, "the history could not be read in time");
     let History {
         lines,
         oldest_revision,
     } = history.map_err(late)??;
+
     let events = lines
         .iter()
         .map(|line| serde_json::from_slice(line))
@@ -184,17 +191,16 @@ async fn history(
             "the history has a line that can't be read",
         )
     })?;
-    Ok(shows.json(
-        StatusCode::OK,
-        &HistoryBody {
-            events,
-            oldest_revision,
-        },
-    ))
+
+    let body = HistoryBody {
+        events,
+        oldest_revision,
+    };
+    Ok(read.headers.json(StatusCode::OK, &body))
 }
 
 /// Adds the time of the last connection to the bodies of offline users.
-async fn tell_last_seen<'a>(
+async fn add_last_seen<'a>(
     backend: &dyn Backend,
     tenant: &Tenant,
     fresh: &Freshness,
@@ -205,12 +211,14 @@ async fn tell_last_seen<'a>(
     if offline.is_empty() {
         return;
     }
+
     let stored: Vec<_> = offline
         .iter()
         .map(|body| tenant.stored(&body.user))
         .collect();
     let users: Vec<&str> = stored.iter().map(|user| &**user).collect();
     let seen = backend.last_seen(&users, revision, fresh.is_cached()).await;
+
     for (body, seen) in offline.iter_mut().zip(seen) {
         body.last_seen = seen.map(clock::rfc3339);
     }
@@ -226,6 +234,7 @@ async fn look_all(
     let found = view
         .users(&users.iter().map(|user| &**user).collect::<Vec<_>>())
         .await?;
+
     let bodies: BTreeMap<_, _> = users
         .into_iter()
         .zip(found)

@@ -56,7 +56,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const OFFLINE_AFTER_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) const ROUTES: &[Route] = &[Route {
-    rule: Rule::of_app(Role::Read, Reach::Request).minding_its_end(),
+    rule: Rule::of_app(Role::Read, Reach::Request).checking_validity(),
     description: "Each line, or each `data` of a server-sent event, is an `Event`. With `Accept: text/event-stream` \
                       errors are events of the stream, too.",
     parameters: &[OF_WATCH],
@@ -78,7 +78,8 @@ async fn watch(
 ) -> Result<Response, Error> {
     let wanted = feed_request(&caller.tenant, &query, request.headers())?;
     check_users(&caller, &wanted)?;
-    let form = StreamFormat::accepted(request.headers());
+
+    let format = WatchFormat::accepted(request.headers());
     let stop = ListenerInfo::stop_of(request.extensions());
     let permit = api
         .watches
@@ -90,21 +91,21 @@ async fn watch(
             ErrorCode::RateLimited,
             "too many watches are open on this process",
         )
-        .beyond("watches_max")
+        .with_limit("watches_max")
     };
+
     if sse::is_asked_for(request.headers()) {
         let frames = match permit {
             Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
             None => event_source::refusal(full()).boxed(),
         };
-        return Ok(answer(frames.take_until(end), form));
+        return Ok(answer(frames.take_until(end), format));
     }
+
     let permit = permit.ok_or_else(full)?;
     let feed = api.backend.feed(wanted).await?;
-    Ok(answer(
-        frames(feed, form, stop, permit).take_until(end),
-        form,
-    ))
+    let frames = frames(feed, format, stop, permit);
+    Ok(answer(frames.take_until(end), format))
 }
 
 /// Checks that the caller reaches every user whose changes the feed can contain. With a filter for
@@ -119,12 +120,12 @@ fn check_users(caller: &Caller, wanted: &FeedRequest) -> Result<(), Error> {
 
 fn answer(
     frames: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
-    form: StreamFormat,
+    format: WatchFormat,
 ) -> Response {
     let mut response = Body::from_stream(frames).into_response();
     response
         .headers_mut()
-        .insert(header::CONTENT_TYPE, form.content_type());
+        .insert(header::CONTENT_TYPE, format.content_type());
     response
 }
 
@@ -156,22 +157,20 @@ fn feed_request(tenant: &Tenant, query: &Query, headers: &HeaderMap) -> Result<F
             .transpose()?,
     };
     let (from, settled) = from.unzip();
+
     let mut types = Vec::new();
-    for name in query
-        .text("types")
-        .unwrap_or_default()
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-    {
+    let listed = query.text("types").unwrap_or_default().split(',');
+    for name in listed.map(str::trim).filter(|name| !name.is_empty()) {
         check_type(name)?;
         types.push(name.to_owned());
     }
+
     let user = query
         .text("user")
         .map(|user| tenant.user(user))
         .transpose()?
         .map(|user| user.to_string());
+
     let offline_after = query.millis("offline_after_ms")?.unwrap_or_default();
     if offline_after > OFFLINE_AFTER_MAX {
         return Err(Error::bad_request(format!(
@@ -179,6 +178,7 @@ fn feed_request(tenant: &Tenant, query: &Query, headers: &HeaderMap) -> Result<F
             OFFLINE_AFTER_MAX.as_millis()
         )));
     }
+
     let prefix = tenant
         .prefix(query.text("prefix"))?
         .map(|prefix| prefix.to_string());
@@ -203,14 +203,14 @@ pub(crate) fn check_type(name: &str) -> Result<(), Error> {
     )))
 }
 
-/// Format of the stream.
+/// Format of the body of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StreamFormat {
+enum WatchFormat {
     ServerSentEvents,
     Lines,
 }
 
-impl StreamFormat {
+impl WatchFormat {
     fn accepted(headers: &HeaderMap) -> Self {
         if sse::accepts(headers, NDJSON) {
             Self::Lines
@@ -249,7 +249,7 @@ impl StreamFormat {
 
 struct WatchBody {
     feed: Feed,
-    form: StreamFormat,
+    format: WatchFormat,
     stop: CancellationToken,
     _permit: SharePermit,
 }
@@ -258,25 +258,26 @@ struct WatchBody {
 /// down.
 fn frames(
     feed: Feed,
-    form: StreamFormat,
+    format: WatchFormat,
     stop: CancellationToken,
     permit: SharePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
     let watching = WatchBody {
         feed,
-        form,
+        format,
         stop,
         _permit: permit,
     };
+
     let opened =
-        stream::iter((form == StreamFormat::ServerSentEvents).then(|| Ok(form.heartbeat())));
+        stream::iter((format == WatchFormat::ServerSentEvents).then(|| Ok(format.heartbeat())));
     opened.chain(stream::unfold(watching, |mut watching| async move {
         let silence = sleep_until(Instant::now() + HEARTBEAT);
         let frame = tokio::select! {
             biased;
             () = watching.stop.cancelled() => return None,
-            item = watching.feed.next() => watching.form.frame(&item?),
-            () = silence => watching.form.heartbeat(),
+            item = watching.feed.next() => watching.format.frame(&item?),
+            () = silence => watching.format.heartbeat(),
         };
         Some((Ok(frame), watching))
     }))

@@ -34,12 +34,12 @@ use switchboard_wire::request::DirectoryRequest;
 use super::watch;
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
-use crate::courier::is_over;
-use crate::extract::read::Freshness;
+use crate::extract::read::{Freshness, ReadResult};
 use crate::extract::request::{self, Query, Segment};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
+use crate::webhook_sender::is_over;
 use crate::{Api, Error, marks};
 
 /// Body of `POST /v1/webhooks`.
@@ -151,6 +151,7 @@ async fn create(
         secret: given,
     } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(without_secrets(&url));
+
     let url = with_headers(&url, &headers)
         .map_err(|why| Error::bad_request(format!("headers: {why}")))?;
     let body = WebhookBody {
@@ -161,27 +162,26 @@ async fn create(
         offline_after_ms,
         secret: None,
     };
-    let drawn = given
+
+    let generated = given
         .is_none()
         .then(|| format!("whsec_{}", STANDARD.encode(random::secret())));
-    let secret = given.or_else(|| drawn.clone()).unwrap_or_default();
+    let secret = given.or_else(|| generated.clone()).unwrap_or_default();
     let webhook = webhook(&tenant, &body, &secret)?;
     check_destination(&api, "url", &body.url).await?;
-    let answer = match body.offline_after_ms {
-        0 => api.ask(DirectoryRequest::PutWebhook(webhook)).await,
-        offline_after_ms => {
-            api.ask(DirectoryRequest::PutDelayedWebhook {
-                webhook,
-                offline_after_ms,
-            })
-            .await
-        }
+
+    let request = match body.offline_after_ms {
+        0 => DirectoryRequest::PutWebhook(webhook),
+        offline_after_ms => DirectoryRequest::PutDelayedWebhook {
+            webhook,
+            offline_after_ms,
+        },
     };
-    match answer? {
+    match api.ask(request).await? {
         Answer::WebhookPut(Ok(id)) => {
             let webhook = WebhookBody {
                 url: without_password(&body.url),
-                secret: drawn,
+                secret: generated,
                 ..body
             };
             let answer = WebhookAnswer {
@@ -212,12 +212,14 @@ fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook,
         offline_after_ms,
         secret: _,
     } = body;
+
     check_url("url", url)?;
     if *offline_after_ms > OFFLINE_AFTER_MS_MAX {
         return Err(Error::bad_request(format!(
             "offline_after_ms: 0 to {OFFLINE_AFTER_MS_MAX}"
         )));
     }
+
     if !(1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret.len()) {
         return Err(Error::bad_request(format!(
             "secret: 1 to {WEBHOOK_SECRET_BYTES_MAX} bytes"
@@ -229,11 +231,13 @@ fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook,
         ));
     }
     Signer::new(secret).map_err(|error| Error::bad_request(format!("secret: {error}")))?;
+
     if prefix.as_ref().is_some_and(|prefix| !is_user(prefix)) {
         return Err(Error::bad_request(format!(
             "prefix: 1 to {USER_BYTES_MAX} bytes of text without control characters"
         )));
     }
+
     let mut wanted: Vec<Arc<str>> = Vec::new();
     for name in types {
         watch::check_type(name)?;
@@ -241,6 +245,7 @@ fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook,
             wanted.push(name.as_str().into());
         }
     }
+
     Ok(Webhook {
         key: random::number(),
         url: url.as_str().into(),
@@ -282,14 +287,19 @@ async fn list(
             .webhooks()
             .filter(|(_, known)| known.webhook.app() == tenant.app());
         known
-            .map(|(id, known)| status((id, known, directory.offline_after_ms(id))))
+            .map(|(id, known)| status(id, known, directory.offline_after_ms(id)))
             .collect()
     };
-    let (webhooks, revision, shows) = match look(&api, &query, &uri, all).await? {
+
+    let read = match read_state(&api, &query, &uri, all).await? {
         LocalOrForwarded::Here(found) => found,
         LocalOrForwarded::Elsewhere(answer) => return Ok(answer),
     };
-    Ok(shows.json(StatusCode::OK, &WebhookList { webhooks, revision }))
+    let list = WebhookList {
+        webhooks: read.value,
+        revision: read.revision,
+    };
+    Ok(read.headers.json(StatusCode::OK, &list))
 }
 
 /// `GET /v1/webhooks/{id}`
@@ -301,8 +311,10 @@ async fn get(
     uri: Uri,
 ) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
-        LocalOrForwarded::Here((found, _, shows)) => {
-            Ok(shows.json(StatusCode::OK, &status((found.0, &found.1, found.2))))
+        LocalOrForwarded::Here(read) => {
+            let found = read.value;
+            let status = status(found.id, &found.registered, found.offline_after_ms);
+            Ok(read.headers.json(StatusCode::OK, &status))
         }
         LocalOrForwarded::Elsewhere(answer) => Ok(answer),
     }
@@ -317,16 +329,14 @@ async fn dead(
     uri: Uri,
 ) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
-        LocalOrForwarded::Here(((_, known, _), revision, shows)) => {
-            let letters = known.letters.iter().rev().map(letter).collect();
-            Ok(shows.json(
-                StatusCode::OK,
-                &DeadLetters {
-                    letters,
-                    dead: known.report.dead,
-                    revision,
-                },
-            ))
+        LocalOrForwarded::Here(read) => {
+            let registered = read.value.registered;
+            let body = DeadLetters {
+                letters: registered.letters.iter().rev().map(letter).collect(),
+                dead: registered.report.dead,
+                revision: read.revision,
+            };
+            Ok(read.headers.json(StatusCode::OK, &body))
         }
         LocalOrForwarded::Elsewhere(answer) => Ok(answer),
     }
@@ -342,21 +352,22 @@ async fn delete(
     let number = id
         .number("w-")
         .ok_or_else(|| missing(&id).applied(Applied::No))?;
+
     if tenant.app().is_some() || !api.backend.apps().is_empty() {
         // The app of a webhook never changes, and no number is used again.
-        match one(&api, &tenant, &id, &Query::default(), &uri)
+        let found = one(&api, &tenant, &id, &Query::default(), &uri)
             .await
-            .map_err(|error| error.applied(Applied::No))?
+            .map_err(|error| error.applied(Applied::No))?;
+        if let LocalOrForwarded::Elsewhere(answer) = found
+            && !answer.status().is_success()
         {
-            LocalOrForwarded::Elsewhere(answer) if !answer.status().is_success() => {
-                return Ok(answer);
-            }
-            _ => {}
+            return Ok(answer);
         }
     }
+
     match api.ask(DirectoryRequest::RemoveWebhook(number)).await? {
         Answer::WebhookRemoved(true, revision) => {
-            Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+            Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
         }
         Answer::WebhookRemoved(false, revision) => Err(missing(&id)
             .applied(Applied::No)
@@ -367,11 +378,12 @@ async fn delete(
 
 /// Result of a read in this process, or the forwarded answer of a directory node.
 pub(crate) enum LocalOrForwarded<T> {
-    Here((T, Revision, RevisionHeaders)),
+    Here(ReadResult<T>),
     Elsewhere(Response),
 }
 
-pub(crate) async fn look<T>(
+/// Reads from the complete state, or forwards the request if this process lacks it.
+pub(crate) async fn read_state<T>(
     api: &Api,
     query: &Query,
     uri: &Uri,
@@ -384,6 +396,7 @@ pub(crate) async fn look<T>(
             .await
             .map(LocalOrForwarded::Elsewhere);
     }
+
     let look = |_: &dyn View| {
         let directory = api.state();
         AtRevision {
@@ -397,31 +410,42 @@ pub(crate) async fn look<T>(
         .map(LocalOrForwarded::Here)
 }
 
+/// Webhook with its number and its grace period for offline users.
+struct FoundWebhook {
+    id: Revision,
+    registered: Arc<Registered>,
+    offline_after_ms: u32,
+}
+
 async fn one(
     api: &Api,
     tenant: &Tenant,
     id: &Segment,
     query: &Query,
     uri: &Uri,
-) -> Result<LocalOrForwarded<(Revision, Arc<Registered>, u32)>, Error> {
+) -> Result<LocalOrForwarded<FoundWebhook>, Error> {
     let number = id.number("w-").ok_or_else(|| missing(id))?;
     let known = |directory: &Directory| {
         let known = directory
             .webhook(number)
             .filter(|known| known.webhook.app() == tenant.app())?;
-        Some((
-            number,
-            Arc::clone(known),
-            directory.offline_after_ms(number),
-        ))
+        Some(FoundWebhook {
+            id: number,
+            registered: Arc::clone(known),
+            offline_after_ms: directory.offline_after_ms(number),
+        })
     };
-    let found = look(api, query, uri, known).await?;
-    match found {
-        LocalOrForwarded::Here((Some(known), revision, shows)) => {
-            Ok(LocalOrForwarded::Here((known, revision, shows)))
-        }
-        LocalOrForwarded::Here((None, revision, _)) => {
-            Err(missing(id).with("as_of_revision", revision))
+
+    match read_state(api, query, uri, known).await? {
+        LocalOrForwarded::Here(read) => {
+            let Some(value) = read.value else {
+                return Err(missing(id).with("as_of_revision", read.revision));
+            };
+            Ok(LocalOrForwarded::Here(ReadResult {
+                value,
+                revision: read.revision,
+                headers: read.headers,
+            }))
         }
         LocalOrForwarded::Elsewhere(answer) => Ok(LocalOrForwarded::Elsewhere(answer)),
     }
@@ -439,7 +463,7 @@ fn name(id: Revision) -> String {
 }
 
 /// Status of a webhook, from its number and its grace period for offline users.
-fn status((id, known, offline_after_ms): (Revision, &Registered, u32)) -> WebhookStatus {
+fn status(id: Revision, known: &Registered, offline_after_ms: u32) -> WebhookStatus {
     let Registered {
         webhook,
         report,
@@ -455,6 +479,7 @@ fn status((id, known, offline_after_ms): (Revision, &Registered, u32)) -> Webhoo
         since: clock::rfc3339(failing.since_ms),
         error: text(&failing.error),
     });
+
     WebhookStatus {
         id: name(id),
         url: without_password(&webhook.url),
@@ -484,11 +509,10 @@ fn mark(place: FeedPlace) -> String {
 fn letter(letter: &DeadLetter) -> DeadLetterBody {
     let event = RawValue::from_string(letter.event.to_string())
         .unwrap_or_else(|_| RawValue::NULL.to_owned());
-    let (at, error) = (clock::rfc3339(letter.at_ms), letter.error.to_string());
     DeadLetterBody {
         event,
-        at,
+        at: clock::rfc3339(letter.at_ms),
         attempts: letter.attempts,
-        error,
+        error: letter.error.to_string(),
     }
 }

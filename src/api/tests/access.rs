@@ -71,7 +71,9 @@ async fn every_route_needs_its_role() {
         .flat_map(Group::routes)
         .filter(|route| route.rule.access != Access::Pusher && route.method != "HEAD")
     {
-        let (method, rule, mut path) = (route.method, route.rule, path_of(route.path));
+        let method = route.method;
+        let rule = route.rule;
+        let mut path = path_of(route.path);
         if route.path == "/v1/watch" {
             // A watch does not end, unless its query is refused.
             path.push_str("?types=none");
@@ -189,8 +191,9 @@ async fn a_key_may_be_in_either_header_and_ends_with_its_time() {
 async fn a_process_without_keys_refuses_for_now_unless_keys_are_optional() {
     for (policy, status) in [(KeyPolicy::Required, 503), (KeyPolicy::Accepted, 200)] {
         let api = start(policy).await;
-        api.backend
-            .tell(|told| told.keys_unknown = Some("the keys are not loaded yet".into()));
+        api.backend.configure(|overrides| {
+            overrides.keys_unknown = Some("the keys are not loaded yet".into())
+        });
         let got = api.call_as("reader", "GET", "/v1/info", &json!({})).await;
         assert_eq!(got.status, status);
         assert!(
@@ -280,7 +283,8 @@ async fn with_tenants() -> (Api, [String; 2]) {
 #[tokio::test]
 async fn a_key_with_patterns_reaches_only_what_they_name() {
     let (api, [ours, other]) = with_tenants().await;
-    let (data, none) = (json!({"data": 1}), json!({}));
+    let data = json!({"data": 1});
+    let none = json!({});
     let topics = |topic: &str| json!({"topics": [topic]});
     for (method, path, body, status) in [
         ("GET", "/v1/users/acme:1", &none, 200),
@@ -354,8 +358,9 @@ async fn a_key_with_patterns_reaches_only_what_they_name() {
         403
     );
     for feed in ["user=acme:1", "prefix=acme:"] {
-        api.backend
-            .tell(|told| told.feed_refused = Some(crate::FeedError::Unavailable("no".into())));
+        api.backend.configure(|overrides| {
+            overrides.feed_refused = Some(crate::FeedError::Unavailable("no".into()))
+        });
         let got = api
             .call_as("users", "GET", &format!("/v1/watch?{feed}"), &none)
             .await;

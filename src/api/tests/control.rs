@@ -131,7 +131,8 @@ async fn a_disconnect_that_makes_no_sense_is_refused() {
     }
     assert_eq!(api.backend.revision(), 0, "nothing was proposed");
     let failure = switchboard_wire::peer::Failure::Unknown;
-    api.backend.tell(|told| told.failure = Some(failure));
+    api.backend
+        .configure(|overrides| overrides.failure = Some(failure));
     let got = api.post("/v1/users/a/disconnect", json!({})).await;
     assert_eq!(
         (got.error(), &got.json()["error"]["applied"]),
@@ -296,7 +297,8 @@ async fn bans_come_in_pages_by_user() {
         assert_eq!(api.put(&path, json!({})).await.status, 200);
     }
     users.sort();
-    let (mut seen, mut cursor) = (Vec::new(), String::new());
+    let mut seen = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = api.get(&format!("/v1/bans?limit=10{cursor}")).await.json();
         seen.extend(
@@ -324,7 +326,8 @@ async fn bans_come_in_pages_by_user() {
 #[tokio::test]
 async fn topics_are_counted_by_gateways_and_members_are_not_made_up() {
     let api = Api::start().await;
-    let ((one, _), (two, _)) = (api.session("gw-b").await, api.session("gw-a").await);
+    let (one, _) = api.session("gw-b").await;
+    let (two, _) = api.session("gw-a").await;
     api.op(&one, json!({"op": "join", "topics": ["room:7", "room/8"]}))
         .await;
     api.op(&two, json!({"op": "join", "topics": ["room:7"]}))
@@ -377,7 +380,8 @@ async fn topics_are_counted_by_gateways_and_members_are_not_made_up() {
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 async fn gateways_tell_how_many_are_subscribed_and_who() {
     let api = Api::start().await;
-    let ((one, _), (two, _)) = (api.session("gw-a").await, api.session("gw-b").await);
+    let (one, _) = api.session("gw-a").await;
+    let (two, _) = api.session("gw-b").await;
     let ids = api.register(&one, &["alice", "bob"]).await;
     for session in [&one, &two] {
         api.op(session, json!({"op": "join", "topics": ["room:7", "news"]}))
@@ -385,14 +389,12 @@ async fn gateways_tell_how_many_are_subscribed_and_who() {
     }
     // The first gateway has alice and bob in room:7 and no subscribers of news. The second answers
     // only requests for its largest topics and for counts.
-    api.backend.tell(|told| {
-        told.of_gateways = Some(|gateway, ask| {
+    api.backend.configure(|overrides| {
+        overrides.of_gateways = Some(|gateway, ask| {
             let member = |serial: u64, user: &str| {
                 // The session of this gateway is the first entry of the log.
-                let (id, device) = (
-                    switchboard_directory::ConnectionId { epoch: 1, serial },
-                    "".into(),
-                );
+                let id = switchboard_directory::ConnectionId { epoch: 1, serial };
+                let device = "".into();
                 Member {
                     id,
                     user: user.into(),
@@ -538,15 +540,17 @@ async fn only_a_gateway_that_can_change_subscriptions_makes_their_failure_tempor
         (&refused["code"], &refused["temporary"]),
         (&json!("unsupported"), &json!(false))
     );
-    api.backend
-        .tell(|told| told.of_gateways = Some(|_, _| Some(GatewayAnswer::Subscribed(Vec::new()))));
+    api.backend.configure(|overrides| {
+        overrides.of_gateways = Some(|_, _| Some(GatewayAnswer::Subscribed(Vec::new())))
+    });
     assert_eq!(unsubscribe().await.error(), (503, "unavailable".into()));
 }
 
 #[tokio::test]
 async fn what_a_gateway_does_not_hold_is_asked_of_a_node() {
     let api = Api::start().await;
-    api.backend.tell(|told| told.passed_on = Some(""));
+    api.backend
+        .configure(|overrides| overrides.passed_on = Some(""));
     for path in ["/v1/bans?limit=3", "/v1/topics?prefix=a"] {
         let got = api.get(path).await;
         assert_eq!(
@@ -560,6 +564,7 @@ async fn what_a_gateway_does_not_hold_is_asked_of_a_node() {
         "the rest is known all the same"
     );
     let stats = r#"{"connections":1,"users":1,"topics":9,"gateways":[],"revision":5}"#;
-    api.backend.tell(|told| told.passed_on = Some(stats));
+    api.backend
+        .configure(|overrides| overrides.passed_on = Some(stats));
     assert_eq!(api.get("/v1/stats").await.json()["topics"], json!(9));
 }

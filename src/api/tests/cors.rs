@@ -87,7 +87,8 @@ async fn a_foreign_page_changes_nothing_and_services_proxies_and_the_console_wor
     ];
     let [own_page, rebound_page, local_page] =
         [&own, &rebound, &local].map(|host| format!("http://{host}"));
-    let (site, proxied) = ("sec-fetch-site", "https://admin.example.com");
+    let site = "sec-fetch-site";
+    let proxied = "https://admin.example.com";
     for (status, headers) in [
         (
             403,

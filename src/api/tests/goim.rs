@@ -83,7 +83,8 @@ impl Api {
             peer: Some("peer".into()),
             ..GatewayAddresses::default()
         };
-        let (gateway, nonce) = (name.into(), name.into());
+        let gateway = name.into();
+        let nonce = name.into();
         let open = OpenSession {
             gateway,
             nonce,
@@ -113,7 +114,8 @@ fn no_integer(quoted: &str, why: &str) -> String {
 #[tokio::test]
 async fn parameters_of_pushes_are_refused_as_by_goim() {
     let api = Api::start().await;
-    let (syntax, range) = ("invalid syntax", "value out of range");
+    let syntax = "invalid syntax";
+    let range = "value out of range";
     let x = r#"\"x\""#;
     for (path, status, body) in [
         ("keys?operation=1000&keys=a", 200, DONE.to_owned()),
@@ -408,9 +410,9 @@ async fn a_push_fails_if_the_directory_can_not_answer() {
         ),
         (PushRefused::Timeout, "no answer about any target in time"),
     ] {
-        api.backend.tell(|told| {
-            told.refused = Some(refused.clone());
-            told.stale = Some(FreshnessError::NoQuorum);
+        api.backend.configure(|overrides| {
+            overrides.refused = Some(refused.clone());
+            overrides.stale = Some(FreshnessError::NoQuorum);
         });
         let failed = format!(r#"{{"code":-500,"message":"{why}"}}"#);
         for (path, body) in [
@@ -423,7 +425,7 @@ async fn a_push_fails_if_the_directory_can_not_answer() {
                 .await;
         }
     }
-    api.backend.tell(|told| told.refused = None);
+    api.backend.configure(|overrides| overrides.refused = None);
     api.expect(Method::POST, "/goim/push/mids?mids=1", 200, JSON, DONE)
         .await;
     for path in ["room?type=live&rooms=1", "top?type=live&limit=3", "total"] {
@@ -459,9 +461,9 @@ async fn with_clients() -> Api {
         let op = json!({"op": "register", "serial": serial, "user": format!("{session}-{serial}"), "remote": remote});
         api.op(&sessions[session], op).await;
     }
-    api.backend.tell(|told| {
-        told.staleness = Some(Duration::from_millis(7));
-        told.of_gateways = Some(|gateway, ask| {
+    api.backend.configure(|overrides| {
+        overrides.staleness = Some(Duration::from_millis(7));
+        overrides.of_gateways = Some(|gateway, ask| {
             let (epoch, clients) = if gateway == "gw-1" { (1, 3) } else { (2, 1) };
             let count = |topic: &str| match topic {
                 "live://1000" => clients,
@@ -623,11 +625,12 @@ async fn clients_and_services_learn_the_gateways() {
 #[tokio::test]
 async fn a_gateway_asks_a_node_for_what_it_does_not_hold() {
     let api = Api::start().await;
-    api.backend.tell(|told| told.passed_on = Some(""));
+    api.backend
+        .configure(|overrides| overrides.passed_on = Some(""));
     let path = "/goim/online/top?type=live&limit=3";
     assert_eq!(api.get(path).await.body, path.as_bytes());
     api.backend
-        .tell(|told| told.nobody_to_ask = Some(FreshnessError::NoQuorum));
+        .configure(|overrides| overrides.lookup_failure = Some(FreshnessError::NoQuorum));
     for path in [
         "/goim/online/total",
         "/goim/nodes/weighted?platform=web",
@@ -702,7 +705,7 @@ async fn errors_that_goim_does_not_have_are_in_its_envelope() {
         );
     }
     api.backend
-        .tell(|told| told.shut_out = Some("this node was removed".into()));
+        .configure(|overrides| overrides.shut_out = Some("this node was removed".into()));
     let got = api
         .call(
             Method::POST,

@@ -60,15 +60,16 @@ async fn a_node_is_added_promoted_and_removed() {
 async fn a_voter_that_has_far_to_go_is_a_learner_first() {
     let api = Api::start().await;
     let promote = GroupChange::Promote { id: 4 };
-    api.backend.tell(|told| {
-        told.changes_refused = vec![(promote.clone(), refused(ChangeRefusal::Behind))]
+    api.backend.configure(|overrides| {
+        overrides.changes_refused = vec![(promote.clone(), refused(ChangeRefusal::Behind))]
     });
     let voter = json!({"id": 4, "peer": "10.0.0.4:7200", "role": "voter"});
     let got = api.post(MEMBERS, voter.clone()).await;
     let expected = json!({"id": 4, "role": "learner", "revision": 7, "message": "as it is"});
     assert_eq!((got.status, got.json()), (202, expected));
-    api.backend
-        .tell(|told| told.changes_refused = vec![(promote, refused(ChangeRefusal::Conflict))]);
+    api.backend.configure(|overrides| {
+        overrides.changes_refused = vec![(promote, refused(ChangeRefusal::Conflict))]
+    });
     let error = api.post(MEMBERS, voter).await.json()["error"].clone();
     assert_eq!(
         (&error["code"], &error["applied"]),
@@ -93,8 +94,8 @@ async fn what_can_not_be_done_is_told_apart() {
         (ChangeRefusal::Unanswered, 409, "conflict", true),
         (ChangeRefusal::Conflict, 409, "conflict", false),
     ] {
-        api.backend.tell(|told| {
-            told.changes_refused = vec![(GroupChange::Remove { id: 4 }, refused(kind))]
+        api.backend.configure(|overrides| {
+            overrides.changes_refused = vec![(GroupChange::Remove { id: 4 }, refused(kind))]
         });
         let got = api
             .call(Method::DELETE, "/v1/cluster/members/4", &[], "")
@@ -119,7 +120,8 @@ async fn what_can_not_be_done_is_told_apart() {
         } else {
             "no"
         };
-        api.backend.tell(|told| told.failure = Some(failure));
+        api.backend
+            .configure(|overrides| overrides.failure = Some(failure));
         let got = api
             .post("/v1/cluster/transfer-leader", json!({"to": 2}))
             .await;
@@ -169,7 +171,7 @@ async fn what_makes_no_sense_is_refused_before_anybody_is_asked() {
 async fn a_process_that_does_not_belong_to_the_cluster_answers_for_itself_alone() {
     let api = Api::start().await;
     api.backend
-        .tell(|told| told.shut_out = Some("it was removed".into()));
+        .configure(|overrides| overrides.shut_out = Some("it was removed".into()));
     for path in [
         "/v1/users/alice",
         "/v1/cluster",

@@ -13,7 +13,8 @@ fn exclusive(serial: u64, user: &str, more: &Value) -> Value {
 #[tokio::test]
 async fn the_newest_waits_for_its_place_unless_it_wants_it_at_once() {
     let api = Api::start().await;
-    let ((old, old_epoch), (new, new_epoch)) = (api.session("old").await, api.session("new").await);
+    let (old, old_epoch) = api.session("old").await;
+    let (new, new_epoch) = api.session("new").await;
     api.op(&old, exclusive(1, "alice", &json!({"device": "web"})))
         .await;
     let waits = api
@@ -63,7 +64,8 @@ async fn the_newest_waits_for_its_place_unless_it_wants_it_at_once() {
 #[tokio::test]
 async fn a_refused_newcomer_is_told_who_has_the_place_and_whether_it_may_soon_be_free() {
     let api = Api::start().await;
-    let ((old, epoch), (new, _)) = (api.session("old").await, api.session("new").await);
+    let (old, epoch) = api.session("old").await;
+    let (new, _) = api.session("new").await;
     let granted = api
         .op(&old, exclusive(1, "alice", &json!({"device": "web"})))
         .await["granted"]
@@ -103,7 +105,8 @@ async fn a_refused_newcomer_is_told_who_has_the_place_and_whether_it_may_soon_be
 #[tokio::test]
 async fn an_open_socket_does_not_come_back_over_a_later_grant() {
     let api = Api::start().await;
-    let ((old, _), (new, epoch)) = (api.session("old").await, api.session("new").await);
+    let (old, _) = api.session("old").await;
+    let (new, epoch) = api.session("new").await;
     let since = api.op(&old, exclusive(1, "alice", &json!({}))).await["granted"].clone();
     api.call(Method::DELETE, &old, &[], r#"{"fenced":true}"#)
         .await;

@@ -178,8 +178,9 @@ async fn a_read_is_as_fresh_as_was_asked_or_refused() {
         (503, "unavailable".into())
     );
 
-    api.backend
-        .tell(|told| (told.stale, told.staleness) = (Some(FreshnessError::NoQuorum), None));
+    api.backend.configure(|overrides| {
+        (overrides.stale, overrides.staleness) = (Some(FreshnessError::NoQuorum), None)
+    });
     let refused = api.get("/v1/users/a").await;
     assert_eq!(refused.error(), (503, "unavailable".into()));
     assert_eq!(refused.header("retry-after"), Some("1"));
@@ -200,8 +201,9 @@ async fn a_read_is_as_fresh_as_was_asked_or_refused() {
         503
     );
 
-    api.backend
-        .tell(|told| (told.stale, told.staleness) = (None, Some(Duration::from_millis(7))));
+    api.backend.configure(|overrides| {
+        (overrides.stale, overrides.staleness) = (None, Some(Duration::from_millis(7)))
+    });
     assert_eq!(
         api.get("/v1/users/a?min_revision=99&timeout_ms=20")
             .await
@@ -247,7 +249,8 @@ async fn lists_come_in_pages_and_by_filter() {
     ids.extend(api.register(&two, &["a", "d"]).await);
 
     for filter in ["", "&consistency=cached", "&device=web"] {
-        let (mut seen, mut cursor) = (Vec::new(), String::new());
+        let mut seen = Vec::new();
+        let mut cursor = String::new();
         loop {
             let page = api
                 .get(&format!("/v1/connections?limit=2&cursor={cursor}{filter}"))
@@ -339,7 +342,7 @@ async fn gateways_share_new_clients_by_what_they_hold() {
         (2, &body["revision"])
     );
     api.backend
-        .tell(|told| told.failure = Some(switchboard_wire::peer::Failure::NoQuorum));
+        .configure(|overrides| overrides.failure = Some(switchboard_wire::peer::Failure::NoQuorum));
     let body = api.get("/v1/gateways").await.json();
     assert_eq!(body["gateways"][0]["lease_remaining_ms"], Value::Null);
 }
@@ -349,9 +352,9 @@ async fn a_history_is_told_as_far_back_as_it_goes() {
     const CLOSED: &str =
         r#"{"revision":9,"n":2,"type":"connection.closed","user":"a/b","meta":{"x":1e2}}"#;
     let api = Api::start().await;
-    api.backend.tell(|told| {
-        told.staleness = Some(Duration::from_millis(7));
-        told.history = vec![("a/b", CLOSED), ("c", r#"{"type":"user.online"}"#)];
+    api.backend.configure(|overrides| {
+        overrides.staleness = Some(Duration::from_millis(7));
+        overrides.history = vec![("a/b", CLOSED), ("c", r#"{"type":"user.online"}"#)];
     });
     let got = api.get("/v1/users/a%2Fb/history").await;
     let expected = format!(r#"{{"events":[{CLOSED}],"oldest_revision":3}}"#);
@@ -380,8 +383,9 @@ async fn a_history_is_told_as_far_back_as_it_goes() {
             .error(),
         (504, "timeout".into())
     );
-    api.backend
-        .tell(|told| told.feed_refused = Some(crate::FeedError::Unavailable("no node".into())));
+    api.backend.configure(|overrides| {
+        overrides.feed_refused = Some(crate::FeedError::Unavailable("no node".into()))
+    });
     assert_eq!(
         api.get("/v1/users/a/history").await.error(),
         (503, "unavailable".into())
@@ -393,8 +397,9 @@ async fn who_is_offline_was_last_seen_then_as_far_as_that_is_known() {
     let api = Api::start().await;
     let (session, _) = api.session("gw").await;
     api.register(&session, &["here"]).await;
-    api.backend
-        .tell(|told| told.last_seen = vec![("gone", 1_700_000_000_123), ("here", 5)]);
+    api.backend.configure(|overrides| {
+        overrides.last_seen = vec![("gone", 1_700_000_000_123), ("here", 5)]
+    });
     let seen =
         async |user: &str| api.get(&format!("/v1/users/{user}")).await.json()["last_seen"].clone();
     assert_eq!(seen("gone").await, json!("2023-11-14T22:13:20.123Z"));
@@ -420,9 +425,9 @@ async fn who_is_offline_was_last_seen_then_as_far_as_that_is_known() {
 #[tokio::test]
 async fn who_is_not_in_memory_and_can_not_be_asked_for_is_never_offline() {
     let api = Api::start().await;
-    api.backend.tell(|told| {
-        told.staleness = Some(Duration::from_millis(7));
-        told.nobody_to_ask = Some(FreshnessError::NoQuorum);
+    api.backend.configure(|overrides| {
+        overrides.staleness = Some(Duration::from_millis(7));
+        overrides.lookup_failure = Some(FreshnessError::NoQuorum);
     });
     for knobs in [
         "",

@@ -251,7 +251,8 @@ async fn one_message_for_a_list_of_users_is_answered_for_each() {
             json!({"users": ["alice", "carol", "bob", "alice"], "data": {"n": 1}}),
         )
         .await;
-    let (answer, revision) = (got.json(), api.backend.revision());
+    let answer = got.json();
+    let revision = api.backend.revision();
     assert_eq!(
         (got.status, &answer["outcomes"]),
         (200, &json!({"delivered": 2, "offline": 1}))

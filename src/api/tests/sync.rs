@@ -211,7 +211,7 @@ async fn a_request_that_can_not_be_meant_is_refused_and_another_process_keeps_it
         "the lease is renewed all the same"
     );
     api.backend
-        .tell(|told| told.failure = Some(Failure::NoQuorum));
+        .configure(|overrides| overrides.failure = Some(Failure::NoQuorum));
     let failed = api
         .post(
             "/v1/sessions:sync",

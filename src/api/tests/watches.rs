@@ -121,19 +121,21 @@ async fn a_watch_that_can_not_begin_says_why() {
     )
     .await;
     api.backend
-        .tell(|told| told.feed_refused = Some(FeedError::Compacted { oldest: 42 }));
+        .configure(|overrides| overrides.feed_refused = Some(FeedError::Compacted { oldest: 42 }));
     let got = api.get("/v1/watch?from_revision=1").await;
     assert_eq!(
         (got.error(), &got.json()["oldest_revision"]),
         ((410, "compacted".into()), &json!(42))
     );
-    api.backend
-        .tell(|told| told.feed_refused = Some(FeedError::Unavailable("no node".into())));
+    api.backend.configure(|overrides| {
+        overrides.feed_refused = Some(FeedError::Unavailable("no node".into()))
+    });
     assert_eq!(
         api.get("/v1/watch").await.error(),
         (503, "unavailable".into())
     );
-    api.backend.tell(|told| told.feed_refused = None);
+    api.backend
+        .configure(|overrides| overrides.feed_refused = None);
     let open = api.watch("", &[]).await;
     assert_eq!(
         api.get("/v1/watch").await.error(),
@@ -209,7 +211,7 @@ async fn a_browser_is_told_in_the_stream_that_changes_are_gone_and_gets_what_is_
     let api = Api::start().await;
     *api.backend.lines.lock().unwrap() = vec![line(910, Some(0), OPENED)];
     api.backend
-        .tell(|told| told.feed_refused = Some(FeedError::Compacted { oldest: 42 }));
+        .configure(|overrides| overrides.feed_refused = Some(FeedError::Compacted { oldest: 42 }));
     let mut events = api
         .watch("?from_revision=1&offline_after_ms=1000", &[EVENTS])
         .await;
@@ -227,7 +229,8 @@ async fn a_browser_is_told_in_the_stream_that_changes_are_gone_and_gets_what_is_
         (&body["error"]["code"], &body["oldest_revision"]),
         (&json!("compacted"), &json!(42))
     );
-    api.backend.tell(|told| told.feed_refused = None);
+    api.backend
+        .configure(|overrides| overrides.feed_refused = None);
     until(&mut events, "id: 910.0").await;
     let asked = api.asked();
     assert_eq!(
@@ -247,8 +250,9 @@ async fn a_browser_keeps_its_stream_through_an_outage_and_comes_back_where_there
     )
     .await;
     *api.backend.lines.lock().unwrap() = vec![line(910, Some(0), OPENED)];
-    api.backend
-        .tell(|told| told.feed_refused = Some(FeedError::Unavailable("no node".into())));
+    api.backend.configure(|overrides| {
+        overrides.feed_refused = Some(FeedError::Unavailable("no node".into()))
+    });
     let mut events = api
         .watch("", &[EVENTS, ("last-event-id", "900.1~880.3")])
         .await;
@@ -261,7 +265,8 @@ async fn a_browser_keeps_its_stream_through_an_outage_and_comes_back_where_there
     );
     assert!(lines(&mut other, 1).await[0].contains(r#""code":"rate_limited""#));
     while other.line().await.unwrap().is_some() {}
-    api.backend.tell(|told| told.feed_refused = None);
+    api.backend
+        .configure(|overrides| overrides.feed_refused = None);
     let seen = until(&mut events, "id: 910.0").await;
     assert!(
         !seen.iter().any(|line| line.starts_with("event: ")),

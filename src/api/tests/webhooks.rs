@@ -115,7 +115,8 @@ async fn how_far_a_webhook_is_and_what_it_refused_is_told() {
         json!({"letters": [letter(2), letter(1)], "dead": 2, "revision": api.backend.revision()})
     );
 
-    api.backend.tell(|told| told.passed_on = Some(""));
+    api.backend
+        .configure(|overrides| overrides.passed_on = Some(""));
     for path in [
         "/v1/webhooks?consistency=cached",
         "/v1/webhooks/w-1",
@@ -135,7 +136,8 @@ async fn the_password_in_a_url_is_never_shown() {
     let added = api
         .post("/v1/webhooks", json!({"url": "http://user:hush@a/?b=c"}))
         .await;
-    let (id, shown) = (added.json()["id"].clone(), json!("http://***@a/?b=c"));
+    let id = added.json()["id"].clone();
+    let shown = json!("http://***@a/?b=c");
     assert_eq!((added.status, &added.json()["url"]), (201, &shown));
     let got = api
         .get(&format!("/v1/webhooks/{}", id.as_str().unwrap()))

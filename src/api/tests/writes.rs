@@ -291,7 +291,8 @@ async fn a_failed_write_says_whether_it_took_effect() {
         ),
     ] {
         let names_leader = matches!(failure, Failure::NotLeader { .. });
-        api.backend.tell(|told| told.failure = Some(failure));
+        api.backend
+            .configure(|overrides| overrides.failure = Some(failure));
         let got = api.post("/v1/sessions/s-1/batch", json!({"ops": []})).await;
         assert_eq!(got.error(), (status, code.into()));
         let error = got.json()["error"].clone();
@@ -390,7 +391,7 @@ async fn a_push_is_told_by_its_targets() {
         assert_eq!(got.status, status, "{if_match}");
     }
     api.backend
-        .tell(|told| told.status = Some(TargetStatus::Slow));
+        .configure(|overrides| overrides.status = Some(TargetStatus::Slow));
     assert_eq!(
         api.post("/v1/users/bob/push", json!({"data": null}))
             .await
@@ -416,7 +417,8 @@ async fn a_push_is_told_by_its_targets() {
         ),
         (PushRefused::Timeout, 504, "timeout"),
     ] {
-        api.backend.tell(|told| told.refused = Some(refused));
+        api.backend
+            .configure(|overrides| overrides.refused = Some(refused));
         assert_eq!(
             api.post("/v1/users/bob/push", json!({"data": 1}))
                 .await
@@ -611,13 +613,13 @@ async fn topics_and_everybody_are_pushed_to() {
     }
     let gateway = "gw-2".into();
     api.backend
-        .tell(|told| told.refused = Some(PushRefused::Busy { gateway }));
+        .configure(|overrides| overrides.refused = Some(PushRefused::Busy { gateway }));
     assert_eq!(
         push("/v1/broadcast", json!({"data": 1})).await.error(),
         (429, "rate_limited".into())
     );
-    api.backend.tell(|told| {
-        told.refused = Some(PushRefused::Unreached {
+    api.backend.configure(|overrides| {
+        overrides.refused = Some(PushRefused::Unreached {
             gateways: vec!["gw-2".into()],
         })
     });

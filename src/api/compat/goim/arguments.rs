@@ -31,6 +31,7 @@ pub(super) fn require(fields: &[(&str, bool)]) -> Result<(), Refusal> {
         format!("Key: '{field}' Error:Field validation for '{field}' failed on the 'required' tag")
     };
     let missing: Vec<String> = missing.map(why).collect();
+
     if missing.is_empty() {
         Ok(())
     } else {
@@ -43,9 +44,12 @@ fn parse(text: &str, bits: u32) -> Result<i64, Refusal> {
     if text.is_empty() {
         return Ok(0);
     }
+
     let refused =
         |why| Refusal::Arguments(format!("strconv.ParseInt: parsing {}: {why}", quoted(text)));
-    let (syntax, range) = ("invalid syntax", "value out of range");
+    let syntax = "invalid syntax";
+    let range = "value out of range";
+
     let (is_negative, digits) = match text.as_bytes()[0] {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
@@ -54,6 +58,7 @@ fn parse(text: &str, bits: u32) -> Result<i64, Refusal> {
     if digits.is_empty() {
         return Err(refused(syntax));
     }
+
     // Go reads the digits as an unsigned number of this size first. So of two errors, the one that
     // comes first in the text is reported.
     let most = u64::MAX >> (64 - bits);
@@ -62,6 +67,7 @@ fn parse(text: &str, bits: u32) -> Result<i64, Refusal> {
         if !digit.is_ascii_digit() {
             return Err(refused(syntax));
         }
+
         let next = number
             .checked_mul(10)
             .and_then(|tens| tens.checked_add(u64::from(digit - b'0')));
@@ -69,6 +75,7 @@ fn parse(text: &str, bits: u32) -> Result<i64, Refusal> {
             .filter(|next| *next <= most)
             .ok_or_else(|| refused(range))?;
     }
+
     let signed = if is_negative {
         0_i64.checked_sub_unsigned(number)
     } else {
@@ -100,6 +107,7 @@ fn quoted(text: &str) -> String {
         };
         written.expect("writing to a string can't fail");
     }
+
     quoted + "\""
 }
 
@@ -124,7 +132,8 @@ mod tests {
     fn integers_are_read_as_go_reads_them() {
         let refused =
             |text: &str, why: &str| Err(format!("strconv.ParseInt: parsing {text}: {why}"));
-        let (syntax, range) = ("invalid syntax", "value out of range");
+        let syntax = "invalid syntax";
+        let range = "value out of range";
         for (text, bits, expected) in [
             ("", 32, Ok(0)),
             ("1000", 32, Ok(1000)),

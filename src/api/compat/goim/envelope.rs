@@ -89,12 +89,8 @@ impl IntoResponse for Refusal {
                     message: &why,
                     data: None,
                 };
-                (
-                    StatusCode::BAD_REQUEST,
-                    [(header::CONTENT_TYPE, TEXT)],
-                    json(&body),
-                )
-                    .into_response()
+                let headers = [(header::CONTENT_TYPE, TEXT)];
+                (StatusCode::BAD_REQUEST, headers, json(&body)).into_response()
             }
             Self::Api(error) => error.into_response(),
         }
@@ -133,14 +129,17 @@ pub(crate) fn enclose_error(response: Response) -> Response {
     let Some(error) = response.extensions().get::<Error>() else {
         return response;
     };
-    let (error, mut parts) = (error.clone().into_body(), response.into_parts().0);
+    let error = error.clone().into_body();
+
+    let (mut parts, _) = response.into_parts();
+    parts.headers.insert(header::CONTENT_TYPE, JSON);
+    parts.headers.remove(header::CONTENT_LENGTH);
+
     let code = if parts.status.is_client_error() {
         Code::RequestError
     } else {
         Code::ServerError
     };
-    parts.headers.insert(header::CONTENT_TYPE, JSON);
-    parts.headers.remove(header::CONTENT_LENGTH);
     let body = json(&EnvelopedError {
         code,
         message: error.error.message.clone(),
@@ -167,13 +166,12 @@ impl Formatter for GoFormatter {
     ) -> io::Result<()> {
         let is_special = |c: char| matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}');
         for part in fragment.split_inclusive(is_special) {
-            match part
-                .char_indices()
-                .next_back()
-                .filter(|(_, last)| is_special(*last))
+            if let Some((at, last)) = part.char_indices().next_back()
+                && is_special(last)
             {
-                Some((at, last)) => write!(writer, "{}\\u{:04x}", &part[..at], u32::from(last))?,
-                None => writer.write_all(part.as_bytes())?,
+                write!(writer, "{}\\u{:04x}", &part[..at], u32::from(last))?;
+            } else {
+                writer.write_all(part.as_bytes())?;
             }
         }
         Ok(())

@@ -166,18 +166,17 @@ async fn instances(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<R
         Ok(None) => return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered)),
         Err(error) => return Ok(unanswered(error)),
     };
+
     let mut clients = clients(&api, &tenant).await;
     let instance = |gateway: Gateway| {
-        instance(
-            &gateway,
-            &clients.remove(&gateway.epoch).unwrap_or_default(),
-        )
+        let of_gateway = clients.remove(&gateway.epoch).unwrap_or_default();
+        instance(&gateway, &of_gateway)
     };
     let instances: Vec<Instance> = gateways.into_iter().map(instance).collect();
-    // goim has no empty list.
-    Ok(done(Some(
-        Some(instances).filter(|instances| !instances.is_empty()),
-    )))
+
+    // goim has `null` in place of an empty list.
+    let data = (!instances.is_empty()).then_some(instances);
+    Ok(done(Some(data)))
 }
 
 /// Clients need gateways also while the directory has no majority.
@@ -189,12 +188,13 @@ fn freshness(api: &Api) -> Result<Freshness, Error> {
 /// `None` if this process does not know their loads.
 async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, Error> {
     let view = api.backend.view();
-    let Some((sessions, ..)) = fresh
+    let Some(sessions) = fresh
         .read_whole(view, async { Ok(view.sessions()) })
         .await?
     else {
         return Ok(None);
     };
+
     let drains = view.drains();
     let gateway = |(epoch, session, connections): (Epoch, Arc<Session>, u64)| {
         let addresses = &session.addresses;
@@ -212,7 +212,10 @@ async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, 
             address,
         })
     };
-    Ok(Some(sessions.into_iter().filter_map(gateway).collect()))
+
+    Ok(Some(
+        sessions.value.into_iter().filter_map(gateway).collect(),
+    ))
 }
 
 impl ClientAddress {
@@ -222,6 +225,7 @@ impl ClientAddress {
         let port = uri
             .port_u16()
             .unwrap_or(if is_encrypted { 443 } else { 80 });
+
         Some(Self {
             host: uri.host()?.to_owned(),
             port,
@@ -240,23 +244,22 @@ fn choose(mut gateways: Vec<Gateway>) -> Vec<ClientAddress> {
     let mut chosen: Vec<ClientAddress> = Vec::new();
     while chosen.len() < NODES_MAX && !gateways.is_empty() {
         let mut point = random::below(gateways.iter().map(weight).sum());
-        let is_at_point = |gateway: &Gateway| {
-            let passed = point.checked_sub(weight(gateway));
-            point = passed.unwrap_or(point);
-            passed.is_none()
-        };
-        let place = gateways
-            .iter()
-            .position(is_at_point)
-            .expect("the point is below the sum");
+        let mut place = 0;
+        while point >= weight(&gateways[place]) {
+            point -= weight(&gateways[place]);
+            place += 1;
+        }
         let address = gateways.swap_remove(place).address;
+
         // Several gateways can have the name of one load balancer.
         gateways.retain(|Gateway { address: other, .. }| {
-            (other.port, other.is_encrypted) == (address.port, address.is_encrypted)
+            other.port == address.port
+                && other.is_encrypted == address.is_encrypted
                 && other.host != address.host
         });
         chosen.push(address);
     }
+
     chosen
 }
 
@@ -267,6 +270,7 @@ fn nodes(chosen: Vec<ClientAddress>, goim: GoimNodes) -> Weighted {
             .filter(|address| address.is_encrypted == is_encrypted);
         first.map_or(0, |address| address.port)
     };
+
     Weighted {
         domain: chosen
             .first()
@@ -289,6 +293,7 @@ fn instance(gateway: &Gateway, clients: &GatewayClients) -> Instance {
         is_encrypted,
     } = &gateway.address;
     let scheme = if *is_encrypted { "wss" } else { "ws" };
+
     Instance {
         region: "",
         zone: "",

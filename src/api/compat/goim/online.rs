@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session, Topic};
-use switchboard_push::view::{FreshnessError, Need, TopicSessions};
+use switchboard_push::view::{Need, TopicSessions};
 use switchboard_wire::goim;
 use switchboard_wire::http::TopicCount;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
@@ -106,32 +106,32 @@ async fn top(
     let Ok(limit) = usize::try_from(limit) else {
         return Ok(StatusCode::INTERNAL_SERVER_ERROR.into_response());
     };
+
     let fresh = freshness(&api)?;
     if !api.holds_state() {
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
     }
+
     let prefix = goim::topic_of_room(kind, "");
     let Ok(stored) = tenant.topic(&prefix) else {
         return Ok(done(Some([(); 0])));
     };
-    Ok(
-        match topics::largest(&api, &fresh, &stored, limit.min(api.limits.page_max)).await {
-            Ok((list, _)) => {
-                let room =
-                    |found: &TopicCount| found.topic.strip_prefix(&*prefix).map(str::to_owned);
-                // The directory learns a moment later that everybody has left a room.
-                let top = list.topics.iter().filter(|found| found.connections > 0);
-                let top = top.filter_map(|found| {
-                    Some(Top {
-                        room_id: room(found)?,
-                        count: found.connections,
-                    })
-                });
-                done(Some(top.collect::<Vec<_>>()))
-            }
-            Err(error) => unanswered(error),
-        },
-    )
+    let limit = limit.min(api.limits.page_max);
+    let list = match topics::largest(&api, &fresh, &stored, limit).await {
+        Ok((list, _)) => list,
+        Err(error) => return Ok(unanswered(error)),
+    };
+
+    let room = |found: &TopicCount| {
+        Some(Top {
+            room_id: found.topic.strip_prefix(&*prefix)?.to_owned(),
+            count: found.connections,
+        })
+    };
+    // The directory learns a moment later that everybody has left a room.
+    let occupied = list.topics.iter().filter(|found| found.connections > 0);
+    let top: Vec<Top> = occupied.filter_map(room).collect();
+    Ok(done(Some(top)))
 }
 
 /// `GET /goim/online/room?type=&rooms=`
@@ -139,43 +139,44 @@ async fn room(State(api): State<Api>, caller: Caller, query: Query) -> Result<Re
     let kind = text(&query, "type");
     let rooms: BTreeSet<&str> = query.values("rooms").collect();
     require(&[("Type", !kind.is_empty()), ("Rooms", !rooms.is_empty())])?;
+
     let topic = |room: &str| goim::topic_of_room(kind, room);
-    rooms
-        .iter()
-        .try_for_each(|room| caller.check_subscribers(&topic(room)))?;
+    for room in &rooms {
+        caller.check_subscribers(&topic(room))?;
+    }
+
     let view = api.backend.view();
     if let Err(error) = freshness(&api)?.freshen(view).await {
         return Ok(unanswered(error));
     }
-    let (mut gateways, mut asked) = (BTreeMap::new(), Vec::new());
+
     // Nobody can be in a room whose topic has no valid name.
     let names: Vec<_> = rooms
         .iter()
         .filter_map(|room| caller.tenant.topic(&topic(room)).ok())
         .collect();
-    for (found, topic) in TopicSessions::find_all(view, &names, Need::Recurring)
-        .await
-        .into_iter()
-        .zip(names)
-    {
+    let sessions_of_topics = TopicSessions::find_all(view, &names, Need::Recurring).await;
+
+    let mut gateways = BTreeMap::new();
+    let mut asked = Vec::new();
+    for (found, topic) in sessions_of_topics.into_iter().zip(names) {
         asked.push(Topic {
             topic,
             sessions: found.sessions.iter().map(|(epoch, _)| *epoch).collect(),
         });
         gateways.extend(found.sessions);
     }
-    let (counted, _) = topics::count(&api, &asked, &gateways.into_iter().collect::<Vec<_>>()).await;
+
+    let gateways: Vec<_> = gateways.into_iter().collect();
+    let counted = topics::count(&api, &asked, &gateways).await;
     let counts: BTreeMap<&str, u64> = counted
+        .topics
         .iter()
         .map(|found| (&*found.topic, found.connections))
         .collect();
     let count = |room: &str| counts.get(&*topic(room)).copied().unwrap_or_default();
-    Ok(done(Some(
-        rooms
-            .iter()
-            .map(|room| (*room, count(room)))
-            .collect::<BTreeMap<_, _>>(),
-    )))
+    let by_room: BTreeMap<_, _> = rooms.iter().map(|room| (*room, count(room))).collect();
+    Ok(done(Some(by_room)))
 }
 
 /// `GET /goim/online/total`
@@ -187,6 +188,7 @@ async fn total(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Respo
     if let Err(error) = fresh.freshen(api.backend.view()).await {
         return Ok(unanswered(error));
     }
+
     let clients = clients(&api, &tenant).await;
     let conn_count = clients.values().map(|clients| clients.count).sum();
     let addresses: HashSet<&Arc<str>> = clients
@@ -211,6 +213,7 @@ pub(super) async fn clients(api: &Api, tenant: &Tenant) -> BTreeMap<Epoch, Gatew
         // Clients of goim exist only in the default app.
         return BTreeMap::new();
     }
+
     let gateways = TopicSessions::find(api.backend.view(), &goim::CLIENTS_TOPIC.into())
         .await
         .sessions;
@@ -238,15 +241,18 @@ async fn clients_of(api: &Api, epoch: Epoch, session: &Session) -> GatewayClient
             clients.count += 1;
             return clients;
         };
+
         clients.count += members.len() as u64;
         for member in &members {
             // A connection that has ended meanwhile has no address.
-            let found: Result<_, FreshnessError> = api.backend.view().connection(member.id).await;
-            let address = found
-                .ok()
-                .and_then(|found| found.value?.connection.remote.clone());
-            clients.addresses.extend(address);
+            if let Ok(found) = api.backend.view().connection(member.id).await
+                && let Some(located) = found.value
+                && let Some(address) = &located.connection.remote
+            {
+                clients.addresses.insert(Arc::clone(address));
+            }
         }
+
         after = members.last().map(|member| member.id.serial).or(after);
         if !more || members.is_empty() {
             return clients;

@@ -29,7 +29,7 @@ use crate::extract::caller::Caller;
 use crate::extract::request::{self, Query};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure};
-use crate::routes::push::body::{PushBody, PushId, Text};
+use crate::routes::push::body::{PushAddress, PushBody, PushId, Text};
 use crate::routes::push::{self, IDEMPOTENCY, Outcome};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
@@ -50,8 +50,12 @@ struct Message {
     trace: Option<Arc<Trace>>,
 }
 
-/// Receivers of a list, each with its name in the request and its user.
-type Receivers = Vec<(String, Arc<str>)>;
+/// Receiver in a list of keys or mids.
+struct Receiver {
+    /// Key or mid, as the request has it.
+    name: String,
+    user: Arc<str>,
+}
 
 /// Outcome of a push, in numbers of connections.
 #[derive(Debug, Default, Serialize, JsonSchema)]
@@ -131,31 +135,22 @@ async fn to_keys(
 ) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let keys: BTreeSet<&str> = query.values("keys").collect();
-    let message = message(
-        &api,
-        &query,
-        operation,
-        &[&caller.tenant.stored("users")],
-        request,
-    )
-    .await?;
+    let scope = caller.tenant.stored("users");
+    let message = message(&api, &query, operation, &[&scope], request).await?;
     if keys.is_empty() {
         return Ok(failed(Code::RequestError, ""));
     }
+
     // A key that no client can have is nobody's, as in goim.
-    let user = |key: &str| {
-        Some((
-            key.to_owned(),
-            caller.tenant.stored(&goim::user_of_key(key)?),
-        ))
+    let receiver = |key: &str| {
+        Some(Receiver {
+            name: key.to_owned(),
+            user: caller.tenant.stored(&goim::user_of_key(key)?),
+        })
     };
-    let pushed = to_users(
-        &api,
-        &caller,
-        keys.into_iter().filter_map(user).collect(),
-        message,
-    )
-    .await?;
+    let receivers = keys.into_iter().filter_map(receiver).collect();
+
+    let pushed = to_users(&api, &caller, receivers, message).await?;
     // goim has no message for this failure.
     Ok(pushed.unwrap_or_else(|_| failed(Code::RequestError, "")))
 }
@@ -169,27 +164,18 @@ async fn to_mids(
 ) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let mids: BTreeSet<i64> = integers(&query, "mids")?.into_iter().collect();
-    let message = message(
-        &api,
-        &query,
-        operation,
-        &[&caller.tenant.stored("users")],
-        request,
-    )
-    .await?;
-    let user = |mid: i64| {
-        Some((
-            mid.to_string(),
-            caller.tenant.stored(&goim::user_of_mid(mid)?),
-        ))
+    let scope = caller.tenant.stored("users");
+    let message = message(&api, &query, operation, &[&scope], request).await?;
+
+    let receiver = |mid: i64| {
+        Some(Receiver {
+            name: mid.to_string(),
+            user: caller.tenant.stored(&goim::user_of_mid(mid)?),
+        })
     };
-    let pushed = to_users(
-        &api,
-        &caller,
-        mids.into_iter().filter_map(user).collect(),
-        message,
-    )
-    .await?;
+    let receivers = mids.into_iter().filter_map(receiver).collect();
+
+    let pushed = to_users(&api, &caller, receivers, message).await?;
     Ok(pushed.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
 }
 
@@ -201,22 +187,19 @@ async fn to_room(
     request: Request,
 ) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
-    let (kind, room) = (text(&query, "type"), text(&query, "room"));
+    let kind = text(&query, "type");
+    let room = text(&query, "room");
     require(&[
         ("Op", operation != 0),
         ("Type", !kind.is_empty()),
         ("Room", !room.is_empty()),
     ])?;
+
     let topic = goim::topic_of_room(kind, room);
     caller.check_subscribers(&topic)?;
-    let message = message(
-        &api,
-        &query,
-        operation,
-        &[&caller.tenant.stored("topic"), &topic],
-        request,
-    )
-    .await?;
+
+    let scope = caller.tenant.stored("topic");
+    let message = message(&api, &query, operation, &[&scope, &topic], request).await?;
     match caller.tenant.topic(&topic) {
         Ok(topic) => to_many(&api, "topic", Target::Topic(topic), message).await,
         // Nobody can be in such a room.
@@ -234,19 +217,12 @@ async fn to_all(
     let operation = integer(&query, "operation", 32)?;
     let speed = integer(&query, "speed", 32)?;
     require(&[("Op", operation != 0)])?;
-    let message = message(&api, &query, operation, &[&tenant.stored("all")], request).await?;
+
+    let mut message = message(&api, &query, operation, &[&tenant.stored("all")], request).await?;
     // goim takes a negative speed for none.
-    let rate_per_s = u64::try_from(speed).unwrap_or(0);
-    to_many(
-        &api,
-        "all",
-        tenant.everybody(),
-        Message {
-            rate_per_s,
-            ..message
-        },
-    )
-    .await
+    message.rate_per_s = u64::try_from(speed).unwrap_or(0);
+
+    to_many(&api, "all", tenant.everybody(), message).await
 }
 
 /// Reads the body, which is the message unchanged. `target` distinguishes messages with the same
@@ -258,20 +234,14 @@ async fn message(
     target: &[&str],
     request: Request,
 ) -> Result<Message, Refusal> {
-    let (id, trace) = (
-        PushId::of(request.headers(), target)?,
-        request::trace(&request),
-    );
+    let id = PushId::of(request.headers(), target)?;
+    let trace = request::trace(&request);
+
     // Base64 makes the message longer by a third.
     let bytes_max = api.limits.push_bytes_max / 4 * 3;
     let payload = request::raw(request, bytes_max, &api.limits).await;
-    let payload = payload.map_err(|error| {
-        if error.is_too_large() {
-            error.beyond("push_bytes_max")
-        } else {
-            error
-        }
-    })?;
+    let payload = payload.map_err(Error::for_push_body)?;
+
     let wants_outcome = !matches!(text(query, OUTCOME), "" | "0" | "false");
     Ok(Message {
         id,
@@ -293,6 +263,7 @@ impl Message {
         } else {
             Tenant::default()
         };
+
         let body = PushBody {
             data_b64: Some(Text(STANDARD.encode(&self.payload).into())),
             event: Some(Text(self.operation.to_string().into())),
@@ -307,14 +278,15 @@ impl Message {
             rate_per_s: self.rate_per_s,
             ..PushBody::default()
         };
+
+        let address = PushAddress {
+            target,
+            id: self.id.clone(),
+        };
+        let request = body.request(&self.payload, address, &tenant, &api.limits)?;
         Ok(PushRequest {
             trace: self.trace.clone(),
-            ..body.request(
-                &self.payload,
-                (target, self.id.clone()),
-                &tenant,
-                &api.limits,
-            )?
+            ..request
         })
     }
 }
@@ -324,20 +296,22 @@ impl Message {
 async fn to_users(
     api: &Api,
     caller: &Caller,
-    receivers: Receivers,
+    receivers: Vec<Receiver>,
     message: Message,
 ) -> Result<Result<Response, PushRefused>, Refusal> {
-    receivers
-        .iter()
-        .try_for_each(|(_, user)| caller.check_user(user))?;
+    for receiver in &receivers {
+        caller.check_user(&receiver.user)?;
+    }
     let _room = body_budget::take_for_pushes(api, &caller.tenant, receivers.len()).await?;
+
     let first = message.request(Target::User(Arc::default()), api)?;
-    let pushes = receivers.iter().map(|(_, user)| PushRequest {
-        target: Target::User(Arc::clone(user)),
+    let pushes = receivers.iter().map(|receiver| PushRequest {
+        target: Target::User(Arc::clone(&receiver.user)),
         ..first.clone()
     });
     let pushed = send(api, "users", pushes.collect()).await?;
-    let names = receivers.into_iter().map(|(name, _)| name);
+
+    let names = receivers.into_iter().map(|receiver| receiver.name);
     Ok(pushed.map(|pushed| done(message.wants_outcome.then(|| totals(names.zip(pushed))))))
 }
 
@@ -350,6 +324,7 @@ async fn to_many(
 ) -> Result<Response, Refusal> {
     let push = message.request(target, api)?;
     let pushed = send(api, route, vec![push]).await?;
+
     let without_names = |pushed: Results| {
         let totals = totals(std::iter::repeat(String::new()).zip(pushed));
         PushTotals {
@@ -357,8 +332,10 @@ async fn to_many(
             ..totals
         }
     };
-    let answer = pushed.map(|pushed| done(message.wants_outcome.then(|| without_names(pushed))));
-    Ok(answer.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
+    Ok(match pushed {
+        Ok(pushed) => done(message.wants_outcome.then(|| without_names(pushed))),
+        Err(refused) => failed(Code::ServerError, &refused.to_string()),
+    })
 }
 
 /// Result of each push.
@@ -371,12 +348,9 @@ async fn send(
     pushes: Vec<PushRequest>,
 ) -> Result<Result<Results, PushRefused>, Refusal> {
     let pushed = push::send(api, route, &pushes).await.into_vec();
-    report(
-        api,
-        route,
-        pushes.first().and_then(|first| first.trace.as_deref()),
-        &pushed,
-    );
+    let trace = pushes.first().and_then(|first| first.trace.as_deref());
+    report(api, route, trace, &pushed);
+
     match failure(&pushed) {
         // The key comes from the caller, so the caller has to learn what is wrong with it.
         Some(reused @ PushRefused::KeyReused { .. }) => Err(Error::from(reused.clone()).into()),
@@ -412,6 +386,7 @@ fn report(api: &Api, route: &'static str, trace: Option<&Trace>, pushed: &[PushR
         .flatten()
         .map(|pushed| Outcome::of(pushed).failed)
         .sum();
+
     if (failed > 0 || !refused.is_empty()) && api.goim_failures.is_due() {
         let why = refused.first().map(ToString::to_string);
         let receivers = refused.len();
@@ -432,15 +407,10 @@ fn totals(pushed: impl Iterator<Item = (String, PushResult)>) -> PushTotals {
     for (name, pushed) in pushed {
         match pushed {
             Ok(pushed) => {
-                let Outcome {
-                    delivered,
-                    failed,
-                    queued,
-                    ..
-                } = Outcome::of(&pushed);
-                totals.delivered += delivered;
-                totals.failed += failed;
-                totals.queued += queued;
+                let outcome = Outcome::of(&pushed);
+                totals.delivered += outcome.delivered;
+                totals.failed += outcome.failed;
+                totals.queued += outcome.queued;
             }
             Err(PushRefused::Offline { .. }) => totals.offline.push(name),
             Err(_) => totals.unknown.push(name),

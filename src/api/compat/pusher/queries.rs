@@ -84,20 +84,20 @@ pub(super) async fn describe(
     attributes: Attributes,
 ) -> Vec<Value> {
     let mut described = vec![json!({}); channels.len()];
+
     if attributes.subscription_count {
         let topics: Vec<Arc<str>> = channels
             .iter()
             .map(|channel| scope::scoped(&app.id, channel))
             .collect();
         let counts = counts::subscribers(&*api.backend, &topics, api.limits.gateway_timeout).await;
-        for (object, count) in described
-            .iter_mut()
-            .zip(counts)
-            .filter(|(_, count)| count.is_some())
-        {
-            object["subscription_count"] = json!(count);
+        for (object, count) in described.iter_mut().zip(counts) {
+            if let Some(count) = count {
+                object["subscription_count"] = json!(count);
+            }
         }
     }
+
     let counted = channels
         .iter()
         .filter(|channel| attributes.user_count && is_presence(channel));
@@ -107,14 +107,13 @@ pub(super) async fn describe(
     if !topics.is_empty()
         && let Some(members) = api.backend.members(&topics).await
     {
-        for (object, channel) in described
-            .iter_mut()
-            .zip(channels)
-            .filter(|(_, channel)| is_presence(channel))
-        {
-            object["user_count"] = json!(members.of_channel(&app.id, channel).count());
+        for (object, channel) in described.iter_mut().zip(channels) {
+            if is_presence(channel) {
+                object["user_count"] = json!(members.of_channel(&app.id, channel).count());
+            }
         }
     }
+
     described
 }
 
@@ -206,30 +205,19 @@ pub(crate) const ROUTES: &[Route] = &[
 
 /// `GET /apps/{app}/channels`
 async fn channels(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
-    let (prefix, attributes) = (
-        request.query.get("filter_by_prefix"),
-        Attributes::read(request.query.get("info"))?,
-    );
+    let prefix = scope::scoped(&request.app.id, request.query.get("filter_by_prefix"));
+    let attributes = Attributes::read(request.query.get("info"))?;
+
     api.backend.view().linearize().await?;
-    let Some(topics) = api
-        .backend
-        .occupied(&scope::scoped(&request.app.id, prefix))
-    else {
-        return Ok(api
-            .pass_on(
-                &request.parts.uri,
-                &Freshness::from_query(&Query::default(), &api.limits)?,
-            )
-            .await?);
+    let Some(topics) = api.backend.occupied(&prefix) else {
+        let fresh = Freshness::from_query(&Query::default(), &api.limits)?;
+        return Ok(api.pass_on(&request.parts.uri, &fresh).await?);
     };
+
     let channels: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
     let described = describe(&api, &request.app, &channels, attributes).await;
-    Ok(
-        Json(
-            json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() }),
-        )
-        .into_response(),
-    )
+    let by_name: BTreeMap<_, _> = channels.into_iter().zip(described).collect();
+    Ok(Json(json!({ "channels": by_name })).into_response())
 }
 
 /// `GET /apps/{app}/channels/{name}`
@@ -239,19 +227,20 @@ async fn channel(api: Api, request: SignedRequest) -> Answer {
     } = request;
     let attributes = Attributes::read(query.get("info"))?;
     ChannelKind::of(&name)?;
+
     api.backend.view().linearize().await?;
     let topic = scope::scoped(&app.id, &name);
     let mut described = describe(&api, &app, &[&name], attributes).await.remove(0);
-    let found =
-        Some(TopicSessions::find(api.backend.view(), &topic).await).filter(|found| found.is_exact);
-    described["occupied"] = json!(!found.ok_or(FreshnessError::Timeout)?.sessions.is_empty());
+
+    let found = TopicSessions::find(api.backend.view(), &topic).await;
+    if !found.is_exact {
+        return Err(FreshnessError::Timeout.into());
+    }
+    described["occupied"] = json!(!found.sessions.is_empty());
+
     if attributes.cache && is_cache(&name) {
-        described["cache"] = json!(
-            cache::recall(&*api.backend, &topic)
-                .await
-                .as_ref()
-                .map(cached)
-        );
+        let last_event = cache::recall(&*api.backend, &topic).await;
+        described["cache"] = json!(last_event.as_ref().map(cached));
     }
     Ok(Json(described))
 }
@@ -269,6 +258,7 @@ async fn users(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
     if ChannelKind::of(&request.name)? != ChannelKind::Presence {
         return Err("Users can only be retrieved for presence channels".into());
     }
+
     api.backend.view().linearize().await?;
     let has_info = matches!(request.query.get("with_user_info"), "1" | "true");
     let topic = [scope::scoped(&request.app.id, &request.name)];
@@ -277,6 +267,7 @@ async fn users(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
         .members(&topic)
         .await
         .ok_or(FreshnessError::Timeout)?;
+
     let users = members
         .of_channel(&request.app.id, &request.name)
         .map(|member| ChannelUser {
@@ -300,14 +291,15 @@ async fn connections(api: Api, request: SignedRequest) -> Answer {
     let id = &request.app.id;
     if api.holds_state() {
         api.backend.view().linearize().await?;
-        return Ok(Json(
-            json!({ "connections": api.state().stats_of(Some(id)).connections }),
-        ));
+        let connections = api.state().stats_of(Some(id)).connections;
+        return Ok(Json(json!({ "connections": connections })));
     }
+
     let path = format!("/v1/stats?consistency=linearizable&app={id}");
     let answer = Deadline::after(api.limits.read_timeout)
         .limit(api.backend.pass_on(&path))
         .await;
+
     let stats = answer
         .ok()
         .and_then(|answer| serde_json::from_slice::<Value>(&answer.ok()?.body).ok());
@@ -335,7 +327,8 @@ async fn audited(api: Api, request: SignedRequest, code: CloseCode) -> Response 
     let audited = AuditedRequest::of_app(
         &api,
         route.rule.action,
-        (&request.app.id, &request.name),
+        &request.app.id,
+        &request.name,
         extensions,
     );
 
@@ -355,6 +348,7 @@ async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answ
     if !is_user(&request.name) {
         return Err(Invalid::User.to_string().into());
     }
+
     let whom = Whom::User {
         user: scope::scoped(&request.app.id, &request.name),
         devices: Vec::new(),
@@ -364,18 +358,12 @@ async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answ
         code: code.code(),
         reason: None,
     };
-    let (asked, revision) = control::ask(
-        api,
-        DirectoryRequest::Disconnect(Disconnect { whom, release }),
-    )
-    .await?;
-    control::left(
-        api.backend.view(),
-        asked,
-        revision,
-        api.limits.disconnect_timeout,
-    )
-    .await;
+
+    let disconnect = DirectoryRequest::Disconnect(Disconnect { whom, release });
+    let (asked, revision) = control::ask(api, disconnect).await?;
+
+    let within = api.limits.disconnect_timeout;
+    control::until_closed(api.backend.view(), asked, revision, within).await;
     Ok(Json(json!({})))
 }
 

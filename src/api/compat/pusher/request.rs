@@ -89,6 +89,7 @@ impl Parameters {
                 "auth_key is missing, or is not the key of this app",
             ));
         }
+
         let at_s: u64 = self
             .get("auth_timestamp")
             .parse()
@@ -98,15 +99,15 @@ impl Parameters {
                 "Timestamp expired: Given timestamp ({at_s}) not within {SKEW_S_MAX}s of server time ({now_s})"
             ));
         }
+
         let signed = self.0.iter().filter(|(name, _)| name != "auth_signature");
         let query = signed
             .map(|(name, value)| format!("{name}={value}"))
             .collect::<Vec<_>>()
             .join("&");
-        let (text, signature) = (
-            |path: &str| format!("{method}\n{path}\n{query}"),
-            self.get("auth_signature"),
-        );
+        let text = |path: &str| format!("{method}\n{path}\n{query}");
+        let signature = self.get("auth_signature");
+
         // The library for Node signs the path before it escapes it.
         let paths = [path.into(), percent_decode_str(path).decode_utf8_lossy()];
         if paths
@@ -115,6 +116,7 @@ impl Parameters {
         {
             return Ok(());
         }
+
         let text = text(path);
         Err(format!(
             "Invalid signature: you should have sent HmacSHA256Hex({text:?}, your_secret_key), but you sent {signature:?}"
@@ -163,6 +165,7 @@ impl SignedRequest {
         if let Some(why) = api.backend.shut_out() {
             return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why));
         }
+
         let trace = request::trace(&request);
         let (mut parts, body) = request.into_parts();
         let path = RawPathParams::from_request_parts(&mut parts, &())
@@ -174,6 +177,7 @@ impl SignedRequest {
                 .map(|(_, value)| value)
         };
         let query = Parameters::read(parts.uri.query().unwrap_or_default());
+
         let id = segment("app");
         let select = |apps: &Apps| {
             id.map_or_else(|| apps.with_key(query.get("auth_key")), |id| apps.get(id))
@@ -186,6 +190,7 @@ impl SignedRequest {
                 None => unauthorized(String::from("auth_key is not the key of an app")),
             })?;
         check_secret(&app).map_err(|why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))?;
+
         let check =
             |path: &str| query.check(&app, parts.method.as_str(), path, clock::wall_ms() / 1000);
         // Some libraries sign the prefix that a proxy has removed.
@@ -193,11 +198,15 @@ impl SignedRequest {
             .headers
             .get("x-forwarded-prefix")
             .and_then(|prefix| prefix.to_str().ok());
-        let prefixed =
-            prefix.map(|prefix| format!("{}{}", prefix.trim_end_matches('/'), parts.uri.path()));
-        check(parts.uri.path())
-            .or_else(|why| prefixed.map_or(Err(why), |path| check(&path)))
-            .map_err(unauthorized)?;
+        let mut checked = check(parts.uri.path());
+        if checked.is_err()
+            && let Some(prefix) = prefix
+        {
+            let prefix = prefix.trim_end_matches('/');
+            checked = check(&format!("{prefix}{}", parts.uri.path()));
+        }
+        checked.map_err(unauthorized)?;
+
         if !app.settings.enabled {
             return Err(Refusal(
                 StatusCode::FORBIDDEN,
@@ -212,12 +221,16 @@ impl SignedRequest {
             &api.limits,
         );
         let body = Validity::of_app(&app).limit(&*api.backend, body).await??;
-        let (digest, claimed) = (hex::encode(Md5::digest(&body)), query.get("body_md5"));
-        if !(claimed.eq_ignore_ascii_case(&digest) || claimed.is_empty() && body.is_empty()) {
+
+        let digest = hex::encode(Md5::digest(&body));
+        let claimed = query.get("body_md5");
+        let needs_digest = !claimed.is_empty() || !body.is_empty();
+        if needs_digest && !claimed.eq_ignore_ascii_case(&digest) {
             return Err(unauthorized(format!(
                 "Invalid body_md5: the body has the digest {digest}"
             )));
         }
+
         Ok(Self {
             app,
             name: segment("name").unwrap_or_default().to_owned(),
@@ -243,7 +256,8 @@ mod tests {
                 .check(&app, method, path, now_s)
                 .is_ok()
         };
-        let (path, now_s) = ("/apps/4711/channels", 1_790_000_000);
+        let path = "/apps/4711/channels";
+        let now_s = 1_790_000_000;
         assert!(
             check("", "GET", path, now_s + 600) && check("", "GET", "/apps/%34711/channels", now_s)
         );

@@ -73,6 +73,7 @@ impl PostedEvent {
     fn pushes(&self, app: &App, channels_max: usize) -> Result<Vec<PushRequest>, Refusal> {
         check_event(&self.name)?;
         self.attributes()?;
+
         let channels = self.channels();
         if !(1..=channels_max).contains(&channels.len()) {
             return Err(format!(
@@ -86,32 +87,33 @@ impl PostedEvent {
                 return Err("An event for an encrypted channel can't have other channels".into());
             }
         }
-        let (data, max) = (text_of(self.data.get()), app.settings.event_bytes_max);
+
+        let data = text_of(self.data.get());
+        let max = app.settings.event_bytes_max;
         if data.len() > max as usize {
             let why = format!(
                 "The data content of this event exceeds the allowed maximum ({max} bytes); see event_bytes_max of the app"
             );
             return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
         }
+
         let except = self
             .socket_id
             .as_deref()
             .filter(|id| !id.is_empty())
             .map_or(Ok(None), connection_of)?;
-        let (name, data) = (&*self.name, &payload(&data));
-        Ok(channels
-            .iter()
-            .map(|channel| {
-                ChannelEvent {
-                    channel,
-                    name,
-                    data,
-                    except,
-                    sender: None,
-                }
-                .request(&app.id)
-            })
-            .collect())
+        let data = payload(&data);
+        let push = |channel| {
+            let event = ChannelEvent {
+                channel,
+                name: &self.name,
+                data: &data,
+                except,
+                sender: None,
+            };
+            event.request(&app.id)
+        };
+        Ok(channels.into_iter().map(push).collect())
     }
 }
 
@@ -148,15 +150,16 @@ pub(crate) const ROUTES: &[Route] = &[
 async fn one(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal> {
     let event: PostedEvent = parse(&request)?;
     send(&api, &request, event.pushes(&request.app, CHANNELS_MAX)?).await?;
+
     let attributes = event.attributes()?;
     if attributes.is_empty() {
         return Ok(Json(json!({})));
     }
+
     let channels = event.channels();
     let described = describe(&api, &request.app, &channels, attributes).await;
-    Ok(Json(
-        json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() }),
-    ))
+    let by_name: BTreeMap<_, _> = channels.into_iter().zip(described).collect();
+    Ok(Json(json!({ "channels": by_name })))
 }
 
 /// `POST /apps/{app}/batch_events`. An invalid event refuses the whole batch.
@@ -176,15 +179,19 @@ async fn batch(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal>
         )
         .into());
     }
-    let (mut pushes, mut queries) = (Vec::new(), Vec::new());
+
+    let mut pushes = Vec::new();
+    let mut queries = Vec::new();
     for event in &batch {
         pushes.extend(event.pushes(app, 1)?);
         queries.push((event.channels(), event.attributes()?));
     }
     send(&api, &request, pushes).await?;
+
     if queries.iter().all(|(_, attributes)| attributes.is_empty()) {
         return Ok(Json(json!({})));
     }
+
     let mut described = Vec::new();
     for (channels, attributes) in &queries {
         described.push(describe(&api, app, channels, *attributes));
@@ -203,13 +210,8 @@ fn parse<T: for<'a> Deserialize<'a>>(request: &SignedRequest) -> Result<T, Refus
     )
     .map_err(|error| {
         let Refusal(status, why) = error.into();
-        Refusal(
-            status,
-            format!(
-                "The body can't be read: {}",
-                why.trim_start_matches("body: ")
-            ),
-        )
+        let why = why.trim_start_matches("body: ");
+        Refusal(status, format!("The body can't be read: {why}"))
     })
 }
 
@@ -219,9 +221,10 @@ async fn send(
     mut pushes: Vec<PushRequest>,
 ) -> Result<(), Refusal> {
     let SignedRequest { app, trace, .. } = request;
-    pushes
-        .iter_mut()
-        .for_each(|push| push.trace.clone_from(trace));
+    for push in &mut pushes {
+        push.trace.clone_from(trace);
+    }
+
     let rate = app.settings.events_per_second;
     if !api.event_rates.take(&app.id, rate, pushes.len()) {
         let why = format!(
@@ -230,8 +233,10 @@ async fn send(
         return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
     }
     app_metrics::events(&api.process, &app.id, "service", pushes.len());
+
     cache::remember(&*api.backend, &pushes).await;
-    Ok(publish(&*api.backend, pushes)
+    publish(&*api.backend, pushes)
         .await
-        .map_err(crate::Error::from)?)
+        .map_err(crate::Error::from)?;
+    Ok(())
 }

@@ -13,12 +13,15 @@ use switchboard_wire::http::ErrorCode;
 
 use crate::{ApiLimits, Error, KeyPolicy, Origin};
 
-/// Refuses a request that a browser sends for a page of an origin that is not allowed.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+/// Refuses a request that a browser sends for a page of an origin that is not allowed.
 pub(super) fn check(limits: &ApiLimits, parts: &Parts) -> Result<(), Error> {
-    let (headers, allowed) = (&parts.headers, &limits.cors_origins);
-    let (origin, site) = (text(headers, ORIGIN), text(headers, SEC_FETCH_SITE));
+    let headers = &parts.headers;
+    let allowed = &limits.cors_origins;
+    let origin = text(headers, ORIGIN);
+    let site = text(headers, SEC_FETCH_SITE);
+
     // Old browsers, and all on plain HTTP, send neither header with a GET of the same origin.
     let is_browser = origin.or(site).is_some()
         || (headers.contains_key(ACCEPT_LANGUAGE)
@@ -26,10 +29,12 @@ pub(super) fn check(limits: &ApiLimits, parts: &Parts) -> Result<(), Error> {
     if !is_browser || limits.access.keys == KeyPolicy::Required {
         return Ok(());
     }
+
     let host = text(headers, HOST).unwrap_or_default();
     if is_allowed(allowed, origin.unwrap_or(&format!("http://{host}"))) {
         return Ok(());
     }
+
     let why = match (origin, site) {
         _ if limits.listener.tls.is_none() && is_rebound(parts, host) => {
             format!("the host name {host:?}")
@@ -45,6 +50,7 @@ pub(super) fn check(limits: &ApiLimits, parts: &Parts) -> Result<(), Error> {
         (Some(origin), _) => format!("the origin {origin:?}"),
         (None, _) => String::from("another site"),
     };
+
     let why = format!(
         "a web page of {why} may not call this API, which needs no key; --cors-origins allows origins"
     );
@@ -73,6 +79,7 @@ fn is_own(headers: &HeaderMap, origin: &str, host: &str) -> bool {
     else {
         return false;
     };
+
     let hosts = [host, text(headers, "x-forwarded-host").unwrap_or(host)];
     hosts.iter().any(|host| {
         [origin.as_str(), origin.host()]
@@ -91,6 +98,7 @@ fn is_rebound(parts: &Parts, host: &str) -> bool {
     let (Some(listener), Ok(host)) = (listener, host.parse::<Authority>()) else {
         return false;
     };
+
     let name = host
         .host()
         .trim_matches(['[', ']'])

@@ -25,6 +25,7 @@ pub(crate) async fn check_connection(
     {
         return Ok(true);
     }
+
     let view = api.backend.view();
     // A push can wait for a detached client. A key learns nothing about the former connections of
     // users that it does not reach.
@@ -33,25 +34,26 @@ pub(crate) async fn check_connection(
         Some(found) => Some(Arc::clone(&found.connection.user)),
         None => view.departed().user_of(id).filter(is_reached),
     };
+
     let look = async {
         // The user of a connection never changes. Only a missing one needs a fresh view.
         if let Some(found) = user_of(view.connection(id).await?.value) {
             return Ok(Some(found));
         }
+
         view.refresh(LINEARIZE_MAX).await?;
         if let Some(found) = user_of(view.connection(id).await?.value) {
             return Ok(Some(found));
         }
+
         let searched = api.backend.search_detached(&Who::Holder(id)).await;
-        match searched.unanswered.is_empty() {
-            true => Ok(searched
-                .found
-                .into_iter()
-                .map(|ended| ended.user)
-                .find(is_reached)),
-            false => Err(FreshnessError::Timeout),
+        if !searched.unanswered.is_empty() {
+            return Err(FreshnessError::Timeout);
         }
+        let mut users = searched.found.into_iter().map(|ended| ended.user);
+        Ok(users.find(is_reached))
     };
+
     let found = Deadline::after(api.limits.read_timeout).limit(look).await;
     match found.map_err(|_| FreshnessError::Timeout)?? {
         Some(user) if caller.tenant.owns(&user) => caller.check_owner(id, &user).map(|()| true),

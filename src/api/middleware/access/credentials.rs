@@ -46,6 +46,7 @@ pub(crate) fn key_of(headers: &HeaderMap) -> Result<&str, Error> {
             "Authorization, X-API-Key: they have different keys; send one",
         ));
     }
+
     std::str::from_utf8(key).map_err(|_| unknown())
 }
 
@@ -73,6 +74,7 @@ pub(crate) fn find(
             stored.ok_or_else(|| Error::new(ErrorCode::Unavailable, why))?
         }
     };
+
     check_expiry(&key)?;
     Ok(key)
 }

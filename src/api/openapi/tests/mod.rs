@@ -74,11 +74,15 @@ fn check_references(part: &Value, whole: &Value) {
                     .and_then(|pointer| whole.pointer(pointer));
                 assert!(target.is_some(), "{reference} leads nowhere");
             }
-            fields
-                .values()
-                .for_each(|field| check_references(field, whole));
+            for field in fields.values() {
+                check_references(field, whole);
+            }
         }
-        Value::Array(items) => items.iter().for_each(|item| check_references(item, whole)),
+        Value::Array(items) => {
+            for item in items {
+                check_references(item, whole);
+            }
+        }
         _ => {}
     }
 }

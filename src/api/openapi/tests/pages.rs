@@ -59,7 +59,8 @@ fn code(text: &str) -> impl Iterator<Item = &str> {
 
 /// Routes in a text such as `` `GET`, `HEAD /v1/users/{user}` ``, each with its method, or `*`.
 fn routes(text: &str) -> Vec<(&str, &str)> {
-    let (mut methods, mut routes) = (Vec::new(), Vec::new());
+    let mut methods = Vec::new();
+    let mut routes = Vec::new();
     for code in code(text) {
         let (method, path) = match code.split_once(' ') {
             Some((method, path)) => (method, path),
@@ -121,7 +122,8 @@ fn the_page_lists_all_routes_with_their_roles() {
 
 /// Whether a path on a page, such as `/v1/users/alice`, belongs to a route.
 fn fits(route: &str, path: &str) -> bool {
-    let (route, path): (Vec<_>, Vec<_>) = (route.split('/').collect(), path.split('/').collect());
+    let route: Vec<_> = route.split('/').collect();
+    let path: Vec<_> = path.split('/').collect();
     route.len() == path.len()
         && route
             .iter()

@@ -12,10 +12,11 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::http::without_password;
 use switchboard_wire::http::WebhookFailing;
 
+use crate::extract::read::ReadResult;
 use crate::extract::request::{Query, Segment};
 use crate::pusher::webhooks::receiver_key;
 use crate::route::{Route, Success, failure, parameter};
-use crate::routes::webhooks::{LocalOrForwarded, look};
+use crate::routes::webhooks::{LocalOrForwarded, read_state};
 use crate::rule::Rule;
 use crate::{Api, Error};
 
@@ -62,13 +63,9 @@ struct AppDeadLetter {
 }
 
 fn letter(letter: &DeadLetter) -> AppDeadLetter {
-    let (event, at) = (
-        serde_json::from_str(&letter.event).unwrap_or_default(),
-        clock::rfc3339(letter.at_ms),
-    );
     AppDeadLetter {
-        event,
-        at,
+        event: serde_json::from_str(&letter.event).unwrap_or_default(),
+        at: clock::rfc3339(letter.at_ms),
         attempts: letter.attempts,
         error: letter.error.to_string(),
     }
@@ -102,7 +99,11 @@ async fn get(
             .cloned()
             .unwrap_or_default()
     };
-    let (outbox, revision, headers) = match look(&api, &query, &uri, find).await? {
+    let ReadResult {
+        value: outbox,
+        revision,
+        headers,
+    } = match read_state(&api, &query, &uri, find).await? {
         LocalOrForwarded::Here(found) => found,
         LocalOrForwarded::Elsewhere(answer) => return Ok(answer),
     };
@@ -112,6 +113,7 @@ async fn get(
         .get(id.text())
         .cloned()
         .ok_or_else(|| super::missing(&id, revision))?;
+
     let status = |webhook: &AppWebhook| {
         let progress = outbox
             .receivers
@@ -130,14 +132,12 @@ async fn get(
             letters: progress.letters.iter().rev().map(letter).collect(),
         }
     };
-    let webhooks = app.webhooks.iter().map(status).collect();
-    Ok(headers.json(
-        StatusCode::OK,
-        &AppDeliveries {
-            webhooks,
-            waiting: outbox.changes.len(),
-            dropped: outbox.dropped,
-            revision,
-        },
-    ))
+
+    let answer = AppDeliveries {
+        webhooks: app.webhooks.iter().map(status).collect(),
+        waiting: outbox.changes.len(),
+        dropped: outbox.dropped,
+        revision,
+    };
+    Ok(headers.json(StatusCode::OK, &answer))
 }

@@ -48,10 +48,9 @@ pub(super) fn created(body: &AppBody, now_ms: u64) -> Result<App, Error> {
     if !is_app_id(&id) {
         return Err(invalid_name("id", &id, APP_ID_BYTES_MAX));
     }
-    let (random_key, secret) = (
-        hex::encode(&random::secret()[..10]),
-        secret_or_random(body.secret.as_deref())?,
-    );
+
+    let random_key = hex::encode(&random::secret()[..10]);
+    let secret = secret_or_random(body.secret.as_deref())?;
     with_fields(App::new(&id, &random_key, secret.reveal(), now_ms), body)
 }
 
@@ -68,6 +67,7 @@ pub(super) fn updated(app: App, body: &AppBody) -> Result<App, Error> {
             app.id
         )));
     }
+
     with_fields(app, body)
 }
 
@@ -78,7 +78,9 @@ pub(super) fn rotated(app: App, body: &RotateBody, now_ms: u64) -> Result<App, E
     if grace_ms > ROTATION_GRACE_MS_MAX {
         return Err(not_within("grace_ms", grace_ms, 0, ROTATION_GRACE_MS_MAX));
     }
-    let (secret, end_ms) = (secret_or_random(body.secret.as_deref())?, now_ms + grace_ms);
+
+    let secret = secret_or_random(body.secret.as_deref())?;
+    let end_ms = now_ms + grace_ms;
     let previous = if secret == app.secret {
         app.previous_secret
             .map(|(previous, until_ms)| (previous, until_ms.min(end_ms)))
@@ -87,6 +89,7 @@ pub(super) fn rotated(app: App, body: &RotateBody, now_ms: u64) -> Result<App, E
     };
     let previous_secret =
         previous.filter(|(previous, until_ms)| *until_ms > now_ms && !is_sealed(previous.reveal()));
+
     Ok(App {
         secret,
         previous_secret,
@@ -100,6 +103,7 @@ fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
         Some(key) => app.key = key.into(),
         None => {}
     }
+
     if let Some(webhooks) = &body.webhooks {
         if webhooks.len() > APP_WEBHOOKS_MAX {
             return Err(Error::bad_request(format!(
@@ -113,6 +117,7 @@ fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
             .map(|(index, body)| webhook(index, body, &app.webhooks));
         app.webhooks = checked.collect::<Result<_, _>>()?;
     }
+
     app.settings = settings(app.settings, body)?;
     Ok(app)
 }
@@ -168,6 +173,7 @@ fn settings(old: AppSettings, body: &AppBody) -> Result<AppSettings, Error> {
             return Err(not_within(field, value, range.start(), range.end()));
         }
     }
+
     Ok(AppSettings {
         enabled: body.enabled.unwrap_or(old.enabled),
         client_events: body.client_events.unwrap_or(old.client_events),
@@ -200,6 +206,7 @@ fn webhook(
         format!("webhooks[{index}].channel_prefix"),
         &body.channel_prefix,
     )?;
+
     let copied = current
         .iter()
         .find(|webhook| without_password(&webhook.url) == body.url);
@@ -207,9 +214,11 @@ fn webhook(
         || body.url.as_str().into(),
         |webhook| Arc::clone(&webhook.url),
     );
+
     let mut events = body.events.clone();
     events.sort_unstable();
     events.dedup();
+
     Ok(AppWebhook {
         url,
         events,
@@ -225,6 +234,7 @@ pub(super) fn details(app: &App) -> AppDetails {
         ..webhook.clone()
     };
     let previous_end = app.previous_secret.as_ref().map(|(_, until_ms)| *until_ms);
+
     AppDetails {
         id: app.id.to_string(),
         key: app.key.to_string(),

@@ -28,6 +28,7 @@ pub fn fixed_app(mut entry: Map<String, Value>, read_ms: u64) -> Result<App, Str
         )),
         Some(_) => return Err(format!("{PREVIOUS_SECRET}: not a text")),
     };
+
     let missing = ["id", "key", "secret"]
         .into_iter()
         .find(|field| entry.get(*field).is_none_or(Value::is_null));
@@ -38,6 +39,7 @@ pub fn fixed_app(mut entry: Map<String, Value>, read_ms: u64) -> Result<App, Str
             "{field}: missing; a fixed app needs an id, a key and a secret"
         ));
     }
+
     Ok(App {
         previous_secret,
         is_fixed: true,

@@ -18,10 +18,10 @@ use switchboard_wire::http::{AppBody, AppDetails, AppList, Applied, ErrorCode, R
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use super::{keys, members, webhooks};
+use super::{admin_changes, webhooks};
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
-use crate::extract::read::Freshness;
+use crate::extract::read::{Freshness, ReadResult};
 use crate::extract::request::{self, Query, Segment};
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::Rule;
@@ -113,24 +113,28 @@ async fn create(
     let app = fields::created(&body, clock::wall_ms())?;
     target.set(&*app.id);
     check_destinations(&api, &body).await?;
-    Ok(answer(
-        StatusCode::CREATED,
-        &with_secret(&store(&api, app).await?),
-    ))
+
+    let stored = store(&api, app).await?;
+    Ok(answer(StatusCode::CREATED, &with_secret(&stored)))
 }
 
 /// `GET /v1/apps`: every process has all apps.
 async fn list(State(api): State<Api>, query: Query) -> Result<Response, Error> {
-    let (apps, revision, headers) = read(&api, &query).await?;
-    let apps = apps.iter().map(|app| fields::details(app)).collect();
-    Ok(headers.json(StatusCode::OK, &AppList { apps, revision }))
+    let apps = read(&api, &query).await?;
+    let list = AppList {
+        apps: apps.value.iter().map(|app| fields::details(app)).collect(),
+        revision: apps.revision,
+    };
+    Ok(apps.headers.json(StatusCode::OK, &list))
 }
 
 /// `GET /v1/apps/{id}`
 async fn get(State(api): State<Api>, id: Segment, query: Query) -> Result<Response, Error> {
-    let (apps, revision, headers) = read(&api, &query).await?;
-    let app = apps.get(id.text()).ok_or_else(|| missing(&id, revision))?;
-    Ok(headers.json(StatusCode::OK, &fields::details(app)))
+    let apps = read(&api, &query).await?;
+    let Some(app) = apps.value.get(id.text()) else {
+        return Err(missing(&id, apps.revision));
+    };
+    Ok(apps.headers.json(StatusCode::OK, &fields::details(app)))
 }
 
 /// `PATCH /v1/apps/{id}`
@@ -138,30 +142,28 @@ async fn update(State(api): State<Api>, id: Segment, request: Request) -> Result
     let body: AppBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     let app = fields::updated(changeable(&api, &id).await?, &body)?;
     check_destinations(&api, &body).await?;
-    Ok(answer(
-        StatusCode::OK,
-        &fields::details(&store(&api, app).await?),
-    ))
+
+    let stored = store(&api, app).await?;
+    Ok(answer(StatusCode::OK, &fields::details(&stored)))
 }
 
 /// `POST /v1/apps/{id}/rotate`
 async fn rotate(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
     let body: RotateBody = request::json_or_default(request, &api.limits).await?;
     let app = fields::rotated(changeable(&api, &id).await?, &body, clock::wall_ms())?;
-    Ok(answer(
-        StatusCode::OK,
-        &with_secret(&store(&api, app).await?),
-    ))
+
+    let stored = store(&api, app).await?;
+    Ok(answer(StatusCode::OK, &with_secret(&stored)))
 }
 
 /// `DELETE /v1/apps/{id}`
 async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let app = changeable(&api, &id).await?;
     let revision = commit(&api, DirectoryRequest::RemoveApp(app.id)).await?;
-    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+    Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
 }
 
-async fn read(api: &Api, query: &Query) -> Result<(Apps, Revision, RevisionHeaders), Error> {
+async fn read(api: &Api, query: &Query) -> Result<ReadResult<Apps>, Error> {
     let apps = |view: &dyn View| AtRevision {
         revision: view.revision(),
         value: api.backend.apps(),
@@ -173,20 +175,21 @@ async fn read(api: &Api, query: &Query) -> Result<(Apps, Revision, RevisionHeade
 
 /// Current version of an app that no file defines.
 async fn changeable(api: &Api, id: &Segment) -> Result<App, Error> {
-    let found = read(api, &Query::default())
-        .await
-        .and_then(|(apps, revision, _)| match apps.get(id.text()) {
-            Some(app) if app.is_fixed => {
-                let why = format!(
-                    "the app {} is fixed: change it in the --apps-file of the directory nodes",
-                    app.id
-                );
-                Err(Error::new(ErrorCode::Conflict, why))
-            }
-            Some(app) => Ok(App::clone(app)),
-            None => Err(missing(id, revision)),
-        });
-    found.map_err(|error| error.applied(Applied::No))
+    let not_applied = |error: Error| error.applied(Applied::No);
+
+    let apps = read(api, &Query::default()).await.map_err(not_applied)?;
+    let Some(app) = apps.value.get(id.text()) else {
+        return Err(not_applied(missing(id, apps.revision)));
+    };
+
+    if app.is_fixed {
+        let why = format!(
+            "the app {} is fixed: change it in the --apps-file of the directory nodes",
+            app.id
+        );
+        return Err(not_applied(Error::new(ErrorCode::Conflict, why)));
+    }
+    Ok(App::clone(app))
 }
 
 fn missing(id: &Segment, revision: Revision) -> Error {
@@ -209,10 +212,10 @@ async fn store(api: &Api, app: App) -> Result<App, Error> {
 async fn commit(api: &Api, request: DirectoryRequest) -> Result<Revision, Error> {
     match api.ask(request).await? {
         Answer::Changed(Ok(revision)) => {
-            keys::show(api, revision).await;
+            admin_changes::until_applied(api, revision).await;
             Ok(revision)
         }
-        Answer::Changed(Err(refused)) => Err(members::refused(refused)),
+        Answer::Changed(Err(refused)) => Err(admin_changes::refused(refused)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
 }

@@ -1,4 +1,4 @@
-//! Pages of a stream for services: the request to the store, and the gaps in its answer.
+//! Pages of stored messages for services: the request to the store, and the gaps in its answer.
 
 use serde_json::value::RawValue;
 use switchboard_directory::Stream;
@@ -68,16 +68,19 @@ impl Start {
         } else {
             None
         };
+        // Each entry names the one before it, so a break in this chain is a gap.
         let mut is_chain = true;
         for Entry { link, .. } in &page.entries {
             is_chain &= reached.is_none_or(|reached| reached == link.previous());
             reached = Some(link.position);
         }
+
         let position = page
             .entries
             .last()
             .map_or(page.head, |last| last.link.position);
         is_chain &= reached.is_none_or(|reached| reached == position);
+
         let messages: Vec<_> = page.entries.iter().filter_map(body_of).collect();
         let recovered = is_chain && messages.len() == page.entries.len();
         MessagePage {
@@ -98,6 +101,7 @@ fn body_of(entry: &Entry) -> Option<StoredMessageBody> {
         devices,
         ..
     } = StoredMessage::of(entry)?;
+
     let text = |bytes: &[u8]| str::from_utf8(bytes).ok().map(str::to_owned);
     let (data, data_b64) = match &data {
         Payload::Json(json) => (
@@ -106,6 +110,7 @@ fn body_of(entry: &Entry) -> Option<StoredMessageBody> {
         ),
         binary => (None, Some(binary.text().into_owned())),
     };
+
     Some(StoredMessageBody {
         id: id.to_string(),
         position: entry.link.position.to_string(),

@@ -17,23 +17,33 @@ use crate::answer::{self, RevisionHeaders};
 pub(super) const ANSWER_BYTES_USUAL: usize = 224;
 
 /// Result of a push, with its request.
-pub(crate) type Pushed<'a> = (&'a PushRequest, &'a PushReport);
+#[derive(Clone, Copy)]
+pub(crate) struct CompletedPush<'a> {
+    pub(crate) request: &'a PushRequest,
+    pub(crate) report: &'a PushReport,
+}
+
+impl<'a> CompletedPush<'a> {
+    /// Pairs a request with its report, or returns the error for its refusal.
+    pub(super) fn of(request: &'a PushRequest, result: &'a PushResult) -> Result<Self, Error> {
+        let report = result.as_ref().map_err(Clone::clone)?;
+        Ok(Self { request, report })
+    }
+}
 
 /// Answer to a single push.
-pub(crate) fn single(pushed: Pushed<'_>) -> Response {
+pub(crate) fn single(pushed: CompletedPush<'_>) -> Response {
     let (status, body) = single_body(pushed);
-    RevisionHeaders::revision(pushed.1.revision).onto(answer::encoded(status, body))
+    RevisionHeaders::revision(pushed.report.revision).add_to(answer::encoded(status, body))
 }
 
 /// Status and body of that answer.
-pub(crate) fn single_body(pushed: Pushed<'_>) -> (StatusCode, Vec<u8>) {
+pub(crate) fn single_body(pushed: CompletedPush<'_>) -> (StatusCode, Vec<u8>) {
     let mut json = Json(Vec::with_capacity(ANSWER_BYTES_USUAL));
     let status = json.push(pushed);
-    if let Some(totals) = pushed
-        .1
-        .totals
-        .as_ref()
-        .filter(|_| pushed.0.target.is_for_processes())
+
+    if let Some(totals) = &pushed.report.totals
+        && pushed.request.target.is_for_processes()
     {
         json.raw(",\"sessions\":[");
         for (index, epoch) in totals.sessions.iter().enumerate() {
@@ -42,13 +52,14 @@ pub(crate) fn single_body(pushed: Pushed<'_>) -> (StatusCode, Vec<u8>) {
         }
         json.raw("]");
     }
-    json.flag(",\"stale\":", &pushed.1.is_stale).raw("}");
+
+    json.flag(",\"stale\":", &pushed.report.is_stale).raw("}");
     (status, json.0)
 }
 
 /// Answer to a batch. An independent push has all that its own request would have told.
 pub(super) fn batch<'a>(
-    items: impl ExactSizeIterator<Item = Result<Pushed<'a>, Error>>,
+    items: impl ExactSizeIterator<Item = Result<CompletedPush<'a>, Error>>,
     is_independent: bool,
     is_stale: bool,
 ) -> Response {
@@ -59,11 +70,12 @@ pub(super) fn batch<'a>(
         json.item(item, is_independent).raw("}");
     }
     json.raw("]").flag(",\"stale\":", &is_stale).raw("}");
+
     answer::encoded(StatusCode::OK, json.0)
 }
 
 /// Adds the line for the independent push at this index of its batch.
-pub(super) fn add_line(lines: &mut Vec<u8>, index: usize, item: Result<Pushed<'_>, Error>) {
+pub(super) fn add_line(lines: &mut Vec<u8>, index: usize, item: Result<CompletedPush<'_>, Error>) {
     let mut json = Json(std::mem::take(lines));
     json.item(item, true)
         .field(",\"index\":", &index)
@@ -97,8 +109,8 @@ impl Json {
     }
 
     /// Adds the result of an item of a batch without its closing brace.
-    fn item(&mut self, item: Result<Pushed<'_>, Error>, is_independent: bool) -> &mut Self {
-        let is_stale = item.as_ref().is_ok_and(|(_, report)| report.is_stale);
+    fn item(&mut self, item: Result<CompletedPush<'_>, Error>, is_independent: bool) -> &mut Self {
+        let is_stale = item.as_ref().is_ok_and(|pushed| pushed.report.is_stale);
         let status = match item {
             Ok(pushed) => self.push(pushed),
             Err(error) => self.error(error),
@@ -120,63 +132,43 @@ impl Json {
     }
 
     /// Adds the answer to a push without its closing brace, and returns its status.
-    fn push(&mut self, (request, pushed): Pushed<'_>) -> StatusCode {
-        let Outcome {
-            delivered,
-            failed,
-            queued,
-            word,
-        } = Outcome::of(pushed);
+    fn push(&mut self, CompletedPush { request, report }: CompletedPush<'_>) -> StatusCode {
+        let counts = Outcome::of(report);
         // Without acknowledgements, a broadcast is only accepted.
         let is_accepted = request.target.is_many()
             && request.message.ack == Ack::None
-            && word != PushOutcome::Failed;
+            && counts.overall != PushOutcome::Failed;
         let outcome = if is_accepted {
             PushOutcome::Accepted
         } else {
-            word
+            counts.overall
         };
-        let lacking = || {
-            pushed
-                .results
-                .iter()
-                .filter(|receipt| reply_of(receipt).is_err())
-                .count() as u64
-        };
-        let (position, offline) = stored_fields(pushed);
-        self.field(
-            "{\"id\":",
-            pushed
-                .stored
-                .as_ref()
-                .map_or(&*request.message.id, |stored| &stored.id),
-        )
-        .field(",\"outcome\":", &outcome)
-        .field(",\"delivered\":", &delivered)
-        .field(",\"failed\":", &failed)
-        .flag(",\"queued\":", &queued)
-        .flag(
-            ",\"reply_errors\":",
-            &pushed
-                .totals
-                .as_ref()
-                .map_or_else(lacking, |totals| totals.reply_errors),
-        )
-        .field(",\"revision\":", &pushed.revision)
-        .raw(",\"results\":[");
-        for (index, receipt) in pushed.results.iter().enumerate() {
+
+        let id = report
+            .stored
+            .as_ref()
+            .map_or(&*request.message.id, |stored| &stored.id);
+        self.field("{\"id\":", id)
+            .field(",\"outcome\":", &outcome)
+            .field(",\"delivered\":", &counts.delivered)
+            .field(",\"failed\":", &counts.failed)
+            .flag(",\"queued\":", &counts.queued)
+            .flag(",\"reply_errors\":", &reply_errors(report))
+            .field(",\"revision\":", &report.revision);
+
+        self.raw(",\"results\":[");
+        for (index, receipt) in report.results.iter().enumerate() {
             self.raw(if index == 0 { "" } else { "," }).receipt(receipt);
         }
-        self.raw("]")
-            .flag(
-                ",\"unanswered\":",
-                &pushed
-                    .totals
-                    .as_ref()
-                    .map_or(&[][..], |totals| &totals.unanswered),
-            )
-            .flag(",\"position\":", &position)
-            .flag(",\"offline\":", &offline);
+        self.raw("]");
+
+        if let Some(totals) = &report.totals {
+            self.flag(",\"unanswered\":", &totals.unanswered);
+        }
+        let stored = stored_fields(report);
+        self.flag(",\"position\":", &stored.position)
+            .flag(",\"offline\":", &stored.offline);
+
         if outcome == PushOutcome::Accepted {
             StatusCode::ACCEPTED
         } else {
@@ -190,6 +182,7 @@ impl Json {
             .field("\",\"gateway\":", &*receipt.gateway)
             .field(",\"epoch\":", &receipt.id.epoch)
             .field(",\"status\":", &receipt.status);
+
         match reply_of(receipt) {
             Ok(None) => self.raw("}"),
             Ok(Some(reply)) => self.field(",\"reply\":", reply).raw("}"),
@@ -198,25 +191,41 @@ impl Json {
     }
 }
 
-/// Fields `position` and `offline`, which only a stored push has.
-pub(super) fn stored_fields(pushed: &PushReport) -> (Option<String>, Option<bool>) {
-    let Some(stored) = &pushed.stored else {
-        return (None, None);
+/// Fields of an answer that only a stored push has.
+#[derive(Default)]
+pub(super) struct StoredFields {
+    pub(super) position: Option<String>,
+    pub(super) offline: Option<bool>,
+}
+
+pub(super) fn stored_fields(report: &PushReport) -> StoredFields {
+    let Some(stored) = &report.stored else {
+        return StoredFields::default();
     };
-    (
-        Some(stored.position.to_string()),
-        stored.is_routed.then_some(pushed.is_offline),
-    )
+    StoredFields {
+        position: Some(stored.position.to_string()),
+        offline: stored.is_routed.then_some(report.is_offline),
+    }
+}
+
+/// Number of replies that the answer can't contain.
+fn reply_errors(report: &PushReport) -> u64 {
+    if let Some(totals) = &report.totals {
+        return totals.reply_errors;
+    }
+
+    let replies = report.results.iter().map(reply_of);
+    replies.filter(Result::is_err).count() as u64
 }
 
 fn reply_of(receipt: &Receipt) -> Result<Option<&RawValue>, ReplyError> {
-    let text = receipt
-        .reply
-        .as_ref()
-        .map(|reply| reply.as_deref().map_err(|error| *error))
-        .transpose()?;
-    text.map(|text| serde_json::from_str(text).map_err(|_| ReplyError::Invalid))
-        .transpose()
+    match &receipt.reply {
+        None => Ok(None),
+        Some(Ok(text)) => serde_json::from_str(text)
+            .map(Some)
+            .map_err(|_| ReplyError::Invalid),
+        Some(Err(error)) => Err(*error),
+    }
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -235,7 +244,7 @@ pub(crate) struct Outcome {
     pub(crate) delivered: u64,
     pub(crate) failed: u64,
     pub(crate) queued: u64,
-    word: PushOutcome,
+    overall: PushOutcome,
 }
 
 impl Outcome {
@@ -247,6 +256,7 @@ impl Outcome {
                 .filter(|result| statuses.contains(&result.status))
                 .count() as u64
         };
+
         let (delivered, failed, queued) = match &pushed.totals {
             Some(totals) => (totals.delivered, totals.failed, totals.queued),
             None => {
@@ -257,43 +267,39 @@ impl Outcome {
                 };
                 let delivered = written + count(&[TargetStatus::Acked]);
                 let queued = count(&[TargetStatus::Queued]);
-                (
-                    delivered,
-                    pushed.results.len() as u64 - delivered - queued,
-                    queued,
-                )
+                let failed = pushed.results.len() as u64 - delivered - queued;
+                (delivered, failed, queued)
             }
         };
+
         let is_all_excepted =
             |stored: &StoredPush| stored.is_routed && !pushed.is_offline && failed == 0;
-        let word = match (delivered, failed, queued) {
-            // Clients get a stored message later.
-            (0, ..)
-                if pushed
-                    .stored
-                    .as_deref()
-                    .is_some_and(|stored| !is_all_excepted(stored)) =>
-            {
-                PushOutcome::Accepted
-            }
+        // Clients get a stored message later.
+        let is_for_later = pushed
+            .stored
+            .as_deref()
+            .is_some_and(|stored| !is_all_excepted(stored));
+        let overall = match (delivered, failed, queued) {
+            (0, ..) if is_for_later => PushOutcome::Accepted,
             (0, 0, 1..) => PushOutcome::Accepted,
             // If the caller excluded every target, there was nothing to do, so nothing failed.
             (_, 0, _) => PushOutcome::Delivered,
             (0, _, 0) => PushOutcome::Failed,
             _ => PushOutcome::Partial,
         };
+
         Self {
             delivered,
             failed,
             queued,
-            word,
+            overall,
         }
     }
 }
 
 pub(crate) fn outcome_label(pushed: &PushResult) -> &'static str {
     match pushed {
-        Ok(pushed) => match Outcome::of(pushed).word {
+        Ok(pushed) => match Outcome::of(pushed).overall {
             PushOutcome::Delivered => "delivered",
             PushOutcome::Partial => "partial",
             PushOutcome::Failed => "failed",

@@ -8,8 +8,8 @@ use switchboard_directory::Role;
 use switchboard_push::{PushRequest, Target};
 use switchboard_wire::http::PushBatchAnswer;
 
-use super::answers::{self, is_stale};
-use super::body::{PushBatch, PushBody, PushId, PushItem, key_of};
+use super::answers::{self, CompletedPush, is_stale};
+use super::body::{PushAddress, PushBatch, PushBody, PushId, PushItem, key_of};
 use super::targets::{check_session, processes};
 use super::{IDEMPOTENCY, no_such_connection, result_lines, send};
 use crate::extract::body_budget::BodyShare;
@@ -51,10 +51,8 @@ async fn batch(
     request: Request,
 ) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (key, trace) = (
-        key_of(request.headers()).map(<[u8]>::to_vec),
-        request::trace(&request),
-    );
+    let key = key_of(request.headers()).map(<[u8]>::to_vec);
+    let trace = request::trace(&request);
     let takes_lines = sse::accepts(request.headers(), NDJSON);
     let share = request.extensions().get::<BodyShare>().cloned();
 
@@ -62,13 +60,12 @@ async fn batch(
     let (items, is_independent) = items_of(body.parse()?, key.is_some(), &api)?;
     if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
         body.unknown
-            .meet("field", "idempotency_key", &[])
+            .check("field", "idempotency_key", &[])
             .map_err(|why| Error::bad_request(format!("items: {why}")))?;
     }
-    let (mut requests, mut checks) = (
-        Vec::with_capacity(items.len()),
-        Vec::with_capacity(items.len()),
-    );
+
+    let mut requests = Vec::with_capacity(items.len());
+    let mut checks = Vec::with_capacity(items.len());
     let of_batch = caller.tenant.stored("batch");
     for (index, item) in items.into_iter().enumerate() {
         let id = (!is_independent).then(|| {
@@ -78,25 +75,30 @@ async fn batch(
             )
         });
         let id = id.transpose()?;
+
         // The request itself has paid for one push.
         let is_allowed = if is_independent && index > 0 {
             access::check_rate(&api, &caller)
         } else {
             Ok(())
         };
-        checks.push(
+        let request =
             match is_allowed.and_then(|()| request_of(item, id, &body.bytes, &caller, &api)) {
-                Ok(request) => check_target(&api, &caller, &request.target)
-                    .await
-                    .map(|()| {
-                        requests.push(PushRequest {
-                            trace: trace.clone(),
-                            ..caller.sends(request)
-                        })
-                    }),
-                Err(refused) => Err(refused),
-            },
-        );
+                Ok(request) => request,
+                Err(refused) => {
+                    checks.push(Err(refused));
+                    continue;
+                }
+            };
+
+        let checked = check_target(&api, &caller, &request.target).await;
+        if checked.is_ok() {
+            requests.push(PushRequest {
+                trace: trace.clone(),
+                ..caller.with_sender(request)
+            });
+        }
+        checks.push(checked);
     }
 
     fresh.prepare(api.backend.view(), &mut requests).await?;
@@ -107,9 +109,9 @@ async fn batch(
     let results = send(&api, "batch", &requests).await;
     let mut pushes = requests.iter().zip(&results);
     let item = |checked: Result<(), Error>| {
-        let (request, result) =
-            checked.map(|()| pushes.next().expect("every push has a result"))?;
-        Ok((request, result.as_ref().map_err(Clone::clone)?))
+        checked?;
+        let (request, result) = pushes.next().expect("every push has a result");
+        CompletedPush::of(request, result)
     };
     Ok(answers::batch(
         checks.into_iter().map(item),
@@ -135,13 +137,14 @@ fn items_of<'a>(
         (None, Some(items)) => ("independent", items),
         (None, None) => return Err(Error::bad_request("body: missing field `items`")),
     };
+
     if items.len() > api.limits.push_items_max {
         let why = format!(
             "{name}: {}; at most {} a batch",
             items.len(),
             api.limits.push_items_max
         );
-        return Err(Error::too_large(why).beyond("push_items_max"));
+        return Err(Error::too_large(why).with_limit("push_items_max"));
     }
     Ok((items, name == "independent"))
 }
@@ -154,13 +157,13 @@ fn request_of(
     caller: &Caller,
     api: &Api,
 ) -> Result<PushRequest, Error> {
-    let (target, id) = address_of(&item, id, caller, api)?;
+    let address = address_of(&item, id, caller, api)?;
     let body = PushBody {
         rate_per_s: item.rate_per_s,
         ..item.into_body()
     };
     body.check_size(&api.limits)?;
-    body.request(source, (target, id), &caller.tenant, &api.limits)
+    body.request(source, address, &caller.tenant, &api.limits)
 }
 
 fn address_of(
@@ -168,19 +171,17 @@ fn address_of(
     id: Option<PushId>,
     caller: &Caller,
     api: &Api,
-) -> Result<(Target, PushId), Error> {
+) -> Result<PushAddress, Error> {
     let key = item.idempotency_key.as_deref().map(str::as_bytes);
     let target = match (&item.user, &item.connection, &item.topic) {
         // Earlier releases ignore the field beside another receiver.
         (None, None, None) if let Some(names) = &item.sessions_of => {
-            let (target, own) = processes(
-                &caller.tenant,
-                (names, item.fallback.as_deref()),
-                Vec::new(),
-                None,
-                key,
-            )?;
-            return Ok((target, id.unwrap_or(own)));
+            let fallback = item.fallback.as_deref();
+            let own = processes(&caller.tenant, names, fallback, Vec::new(), None, key)?;
+            return Ok(PushAddress {
+                target: own.target,
+                id: id.unwrap_or(own.id),
+            });
         }
         (Some(user), None, None) => Target::User(caller.tenant.user(user)?),
         (None, Some(text), None) => Target::Connection(
@@ -194,13 +195,14 @@ fn address_of(
             ));
         }
     };
+
     let named = match &target {
         Target::User(user) => ["user", user],
         Target::Topic(topic) => ["topic", topic],
         _ => ["connection", item.connection.as_deref().unwrap_or_default()],
     };
     let id = id.map_or_else(|| PushId::new(key, &named), Ok)?;
-    Ok((target, id))
+    Ok(PushAddress { target, id })
 }
 
 /// Checks that the caller reaches the target of an item.

@@ -206,14 +206,14 @@ impl StreamPush<'_> {
         if !self.split {
             return Ok(Vec::new());
         }
+
         // A repeated push can find other topics, and a process that checks it would refuse it.
         let names = self.sessions_of.as_ref().filter(|_| self.ack == Ack::None);
         let names = names
             .ok_or_else(|| Error::bad_request("split: only with `sessions_of`, and ack `none`"))?;
-        match self
-            .data
-            .map(|data| serde_json::from_str::<Vec<&RawValue>>(data.get()))
-        {
+
+        let parse = |data| serde_json::from_str::<Vec<&RawValue>>(RawValue::get(data));
+        match self.data.map(parse) {
             Some(Ok(list)) if list.len() == names.len() => Ok(list
                 .iter()
                 .map(|element| source.slice_ref(element.get().as_bytes()))
@@ -236,6 +236,7 @@ impl PushBody<'_> {
         if bytes <= limits.push_bytes_max {
             return Ok(());
         }
+
         let field = if self.data.is_some() {
             "data"
         } else {
@@ -245,14 +246,14 @@ impl PushBody<'_> {
             "{field}: {bytes} bytes; at most {} a message",
             limits.push_bytes_max
         );
-        Err(Error::too_large(why).beyond("push_bytes_max"))
+        Err(Error::too_large(why).with_limit("push_bytes_max"))
     }
 
     /// Converts the body, which was parsed from `source`.
     pub(crate) fn request(
         self,
         source: &Bytes,
-        (target, id): (Target, PushId),
+        PushAddress { target, id }: PushAddress,
         tenant: &Tenant,
         limits: &ApiLimits,
     ) -> Result<PushRequest, Error> {
@@ -262,14 +263,15 @@ impl PushBody<'_> {
             store,
             ..
         } = self;
-        if rate_per_s != 0
-            && !(matches!(target, Target::Topic(_) | Target::All) && ack == Ack::None)
-        {
+
+        let takes_rate = matches!(target, Target::Topic(_) | Target::All) && ack == Ack::None;
+        if rate_per_s != 0 && !takes_rate {
             let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
             return Err(Error::bad_request(why));
         }
         let rate_per_s = u32::try_from(rate_per_s)
             .map_err(|_| request::not_within("rate_per_s", rate_per_s, 0, u32::MAX))?;
+
         let timeout_max = limits.timeout_max.as_millis();
         let timeout_ms = self
             .timeout_ms
@@ -282,17 +284,19 @@ impl PushBody<'_> {
                 timeout_max,
             ));
         }
+
         let event = self
             .event
             .map(|event| request::optional_name("event", &event))
             .transpose()?;
-        // Broadcasts are streams, so detached clients should receive them later, and no caller
-        // learns about missed ones. A push to one user reports the failure, so that the caller can
-        // reach the user in another way.
+        // No caller learns who has missed a broadcast, so detached clients receive it later. A push
+        // to one user reports the failure, so that the caller can reach the user in another way.
+
         let ttl_ms = self
             .ttl_ms
             .or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
         let keep_ms = ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
+
         let (target, topic) = with_topic(target, tenant);
         if store == Some(true) && !matches!(target, Target::User(_) | Target::Topic(_)) {
             return Err(Error::bad_request(
@@ -304,6 +308,7 @@ impl PushBody<'_> {
                 "ack: a push to a session reaches no client; use `written` or `none`",
             ));
         }
+
         let data = match self.binary {
             Some(_) if self.data.is_some() => return Err(two_payloads()),
             // A part of the frame would keep the whole read buffer of the socket.
@@ -323,6 +328,7 @@ impl PushBody<'_> {
             keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
             ..Message::default()
         };
+
         let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
         Ok(PushRequest {
             devices: shared(request::devices(&self.devices)?),
@@ -380,6 +386,12 @@ fn payload(
 
 fn two_payloads() -> Error {
     Error::bad_request("data, data_b64: only one of them is allowed")
+}
+
+/// Receiver of a push, and the id of its message, which may depend on that receiver.
+pub(crate) struct PushAddress {
+    pub(crate) target: Target,
+    pub(crate) id: PushId,
 }
 
 /// Id of a message: a new one, or one derived from an idempotency key and the target. The receiving

@@ -15,7 +15,7 @@ use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
 use tokio::time::Instant;
 
-use super::answers::{ANSWER_BYTES_USUAL, add_line, outcome_label};
+use super::answers::{ANSWER_BYTES_USUAL, CompletedPush, add_line, outcome_label};
 use crate::extract::body_budget::BodyShare;
 use crate::extract::sse::NDJSON;
 use crate::pusher::cache;
@@ -72,7 +72,13 @@ async fn carry_out(api: Api, sequence: Sequence, unwritten: Arc<Lock<Vec<u8>>>) 
         let lines = &mut *unwritten.lock();
         for push in run {
             match push.result {
-                Ok(report) => add_line(lines, push.tag, Ok((push.request, &report))),
+                Ok(report) => {
+                    let pushed = CompletedPush {
+                        request: push.request,
+                        report: &report,
+                    };
+                    add_line(lines, push.tag, Ok(pushed));
+                }
                 Err(refused) => add_line(lines, push.tag, Err(refused.into())),
             }
         }
@@ -98,8 +104,11 @@ impl OpenBatch {
 
     /// Advances the pushes, and takes their new lines; `None` after the last.
     fn poll_lines(&mut self, context: &mut Context<'_>) -> Poll<Option<Vec<u8>>> {
-        self.pushes
-            .take_if(|pushes| pushes.poll_unpin(context).is_ready());
+        if let Some(pushes) = &mut self.pushes
+            && pushes.poll_unpin(context).is_ready()
+        {
+            self.pushes = None;
+        }
 
         let lines = &mut *self.unwritten.lock();
         if !lines.is_empty() {

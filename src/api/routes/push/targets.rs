@@ -13,7 +13,8 @@ use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_push::{Processes, PushRequest, Target};
 use switchboard_wire::http::{Applied, ErrorCode};
 
-use super::body::{PushId, TopicsPushBody, key_of};
+use super::answers::CompletedPush;
+use super::body::{PushAddress, PushId, TopicsPushBody, key_of};
 use super::{ANSWERS, FAILURES, IDEMPOTENCY, MESSAGE, answers, push, send};
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -65,56 +66,51 @@ async fn to_topics(
     request: Request,
 ) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (key, trace) = (
-        key_of(request.headers()).map(<[u8]>::to_vec),
-        request::trace(&request),
-    );
-    let text = request::json_text(
-        request,
-        api.limits.push_bytes_max + api.limits.body_bytes_max,
-        &api.limits,
-    )
-    .await?;
+    let key = key_of(request.headers()).map(<[u8]>::to_vec);
+    let trace = request::trace(&request);
+
+    let bytes_max = api.limits.push_bytes_max + api.limits.body_bytes_max;
+    let text = request::json_text(request, bytes_max, &api.limits).await?;
     let body: TopicsPushBody<'_> = text.parse()?;
-    let topics = topics(&caller.tenant, ("topics", &body.topics))?;
-    topics
-        .iter()
-        .try_for_each(|topic| caller.check_subscribers(topic))?;
-    let (id, body) = (id_of_list(key.as_deref(), &topics)?, body.into_body());
+    let topics = topics(&caller.tenant, "topics", &body.topics)?;
+    for topic in topics.iter() {
+        caller.check_subscribers(topic)?;
+    }
+
+    let address = PushAddress {
+        id: id_of_list(key.as_deref(), &topics)?,
+        target: Target::Topics(topics),
+    };
+    let body = body.into_body();
     body.check_size(&api.limits)?;
-    let request = body.request(
-        &text.bytes,
-        (Target::Topics(topics), id),
-        &caller.tenant,
-        &api.limits,
-    )?;
+    let request = body.request(&text.bytes, address, &caller.tenant, &api.limits)?;
+
     let mut requests = [PushRequest { trace, ..request }];
     fresh.prepare(api.backend.view(), &mut requests).await?;
     let results = send(&api, "topics", &requests).await;
-    Ok(answers::single((
-        &requests[0],
-        results[0].as_ref().map_err(Clone::clone)?,
-    )))
+
+    let pushed = CompletedPush::of(&requests[0], &results[0])?;
+    Ok(answers::single(pushed))
 }
 
 /// Checks a list of topics, and returns their stored names in order, each once.
 pub(crate) fn topics(
     tenant: &Tenant,
-    (field, names): (&str, &[String]),
+    field: &str,
+    names: &[String],
 ) -> Result<Arc<[Arc<str>]>, Error> {
-    check_count((field, names))?;
+    check_count(field, names)?;
     if let [name] = names {
         return Ok([tenant.topic(name)?].into());
     }
-    let mut met = BTreeSet::new();
-    Ok(tenant
-        .topics(names)?
-        .into_iter()
-        .filter(|topic| met.insert(Arc::clone(topic)))
-        .collect())
+
+    let mut topics = tenant.topics(names)?;
+    let mut seen = BTreeSet::new();
+    topics.retain(|topic| seen.insert(Arc::clone(topic)));
+    Ok(topics.into())
 }
 
-fn check_count((field, names): (&str, &[String])) -> Result<(), Error> {
+fn check_count(field: &str, names: &[String]) -> Result<(), Error> {
     if (1..=OP_TOPICS_MAX).contains(&names.len()) {
         return Ok(());
     }
@@ -126,41 +122,45 @@ fn check_count((field, names): (&str, &[String])) -> Result<(), Error> {
 
 /// Id of a push to these topics.
 pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<PushId, Error> {
-    PushId::new(
-        key,
-        &["topics"]
-            .into_iter()
-            .chain(topics.iter().map(|topic| &**topic))
-            .collect::<Vec<_>>(),
-    )
+    let names = topics.iter().map(|topic| &**topic);
+    let target: Vec<&str> = ["topics"].into_iter().chain(names).collect();
+    PushId::new(key, &target)
+}
+
+/// Process behind a session stream.
+#[derive(Debug, Clone)]
+pub(crate) struct ProcessIdentity {
+    /// Name of the process as a gateway.
+    pub(crate) gateway: Arc<str>,
+    pub(crate) nonce: Arc<str>,
 }
 
 /// Target of a push to the processes behind topics, and its id for an idempotency key. A split push
 /// has one of the `elements` for each name.
 pub(crate) fn processes(
     tenant: &Tenant,
-    (names, fallback): (&[String], Option<&str>),
+    names: &[String],
+    fallback: Option<&str>,
     elements: Vec<Bytes>,
-    sender: Option<(Arc<str>, Arc<str>)>,
+    sender: Option<ProcessIdentity>,
     key: Option<&[u8]>,
-) -> Result<(Target, PushId), Error> {
-    let topics = match elements.is_empty() {
-        true => topics(tenant, ("sessions_of", names))?,
-        false => check_count(("sessions_of", names))
-            .and_then(|()| tenant.topics(names))?
-            .into(),
+) -> Result<PushAddress, Error> {
+    let topics = if elements.is_empty() {
+        topics(tenant, "sessions_of", names)?
+    } else {
+        // Each name has its element, so repeated names stay.
+        check_count("sessions_of", names)?;
+        tenant.topics(names)?.into()
     };
     let id = PushId::new(key, &["sessions_of", &topics[0]])?;
-    let fallback = fallback.map(|topic| tenant.topic(topic)).transpose()?;
-    Ok((
-        Target::Processes(Arc::new(Processes {
-            topics,
-            elements,
-            fallback,
-            sender,
-        })),
-        id,
-    ))
+
+    let target = Target::Processes(Arc::new(Processes {
+        topics,
+        elements,
+        fallback: fallback.map(|topic| tenant.topic(topic)).transpose()?,
+        sender: sender.map(|process| (process.gateway, process.nonce)),
+    }));
+    Ok(PushAddress { target, id })
 }
 
 /// `POST /v1/sessions/{session}/push`
@@ -170,10 +170,9 @@ async fn to_session(
     query: Query,
     request: Request,
 ) -> Result<Response, Error> {
-    let (view, tenant) = (
-        api.backend.view(),
-        Caller::of(request.extensions())?.tenant.clone(),
-    );
+    let view = api.backend.view();
+    let tenant = Caller::of(request.extensions())?.tenant.clone();
+
     let missing = || {
         Error::offline(
             format!("there is no session {}", session.text()),
@@ -186,11 +185,12 @@ async fn to_session(
             .map(|()| Target::Session(epoch)),
         None => Err(missing()),
     };
+
     let id = PushId::of(
         request.headers(),
         &[&tenant.stored("session"), session.text()],
     )?;
-    push(&api, (target, id, None), &query, request).await
+    push(&api, target, id, None, &query, request).await
 }
 
 /// Refuses a live session without a stream, whose process takes no messages.
@@ -200,6 +200,7 @@ pub(super) async fn check_session(view: &dyn View, epoch: Epoch) -> Result<(), E
             .value
             .is_some_and(|session| session.attachment.is_none())
     };
+
     // The attachment follows the session by a moment.
     if lacks_stream() {
         view.refresh(LINEARIZE_MAX).await?;
@@ -207,6 +208,7 @@ pub(super) async fn check_session(view: &dyn View, epoch: Epoch) -> Result<(), E
     if !lacks_stream() {
         return Ok(());
     }
+
     let why = format!("the session s-{epoch} has no stream, so its process takes no messages");
     Err(Error::new(ErrorCode::Conflict, why).applied(Applied::No))
 }

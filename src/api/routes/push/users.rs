@@ -15,7 +15,7 @@ use switchboard_wire::http::{UserPushed, UsersPushAnswer};
 use switchboard_wire::stored::StoreError;
 
 use super::answers::{Outcome, is_default, is_stale, outcome_label, stored_fields};
-use super::body::{PushId, UsersPushBody};
+use super::body::{PushAddress, PushId, UsersPushBody};
 use super::{IDEMPOTENCY, send};
 use crate::answer::RevisionHeaders;
 use crate::extract::body_budget;
@@ -62,7 +62,7 @@ struct UserResults {
 #[derive(Serialize)]
 struct UserResult {
     #[serde(flatten)]
-    told: UserPushed,
+    summary: UserPushed,
     #[serde(skip_serializing_if = "is_default")]
     reply_errors: u64,
     #[serde(skip_serializing_if = "is_default")]
@@ -79,17 +79,13 @@ async fn to_users(
     request: Request,
 ) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (id, trace) = (
-        PushId::of(request.headers(), &[&caller.tenant.stored("users")])?,
-        request::trace(&request),
-    );
-    let body = request::json_text(
-        request,
-        api.limits.push_bytes_max + api.limits.lookup_bytes_max,
-        &api.limits,
-    )
-    .await?;
+    let id = PushId::of(request.headers(), &[&caller.tenant.stored("users")])?;
+    let trace = request::trace(&request);
+
+    let bytes_max = api.limits.push_bytes_max + api.limits.lookup_bytes_max;
+    let body = request::json_text(request, bytes_max, &api.limits).await?;
     let (users, first) = parse(&body, &caller, id, &api.limits)?;
+
     let _room = body_budget::take_for_pushes(&api, &caller.tenant, users.len()).await?;
     let push = |user: &Arc<str>| PushRequest {
         target: Target::User(Arc::clone(user)),
@@ -101,18 +97,16 @@ async fn to_users(
         .filter(|user| caller.reaches_user(user))
         .map(push)
         .collect();
+
     fresh.prepare(api.backend.view(), &mut pushes).await?;
-    let answer = match users.is_empty() {
-        true => UserResults {
+    let answer = if users.is_empty() {
+        UserResults {
             revision: api.backend.view().revision(),
             ..UserResults::default()
-        },
-        false => answer(
-            first.message.id.to_string(),
-            &users,
-            &caller,
-            &send(&api, "users", &pushes).await,
-        )?,
+        }
+    } else {
+        let results = send(&api, "users", &pushes).await;
+        answer(first.message.id.to_string(), &users, &caller, &results)?
     };
     Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
 }
@@ -125,27 +119,28 @@ fn parse(
     limits: &ApiLimits,
 ) -> Result<(Vec<Arc<str>>, PushRequest), Error> {
     let mut body: UsersPushBody<'_> = text.parse()?;
-    let (users, body) = (std::mem::take(&mut body.users), body.into_body());
+    let users = std::mem::take(&mut body.users);
+    let body = body.into_body();
     if users.len() > limits.push_users_max {
         let why = format!(
             "users: {}; at most {} a push",
             users.len(),
             limits.push_users_max
         );
-        return Err(Error::too_large(why).beyond("push_users_max"));
+        return Err(Error::too_large(why).with_limit("push_users_max"));
     }
     body.check_size(limits)?;
-    let (mut users, mut named) = (caller.tenant.users(&users)?, HashSet::new());
+
+    let mut users = caller.tenant.users(&users)?;
+    let mut named = HashSet::new();
     users.retain(|user| named.insert(Arc::clone(user)));
-    Ok((
-        users,
-        caller.sends(body.request(
-            &text.bytes,
-            (Target::User(Arc::default()), id),
-            &caller.tenant,
-            limits,
-        )?),
-    ))
+
+    let address = PushAddress {
+        target: Target::User(Arc::default()),
+        id,
+    };
+    let push = body.request(&text.bytes, address, &caller.tenant, limits)?;
+    Ok((users, caller.with_sender(push)))
 }
 
 /// Creates the answer. `pushed` has a result for each user that the caller reaches.
@@ -164,76 +159,38 @@ fn answer(
     {
         return Err(refused.clone().into());
     }
+
     // An idempotency key belongs to one message, for all of its users.
     let is_reused = |pushed: &PushResult| matches!(pushed, Err(PushRefused::KeyReused { .. }));
     if pushed.iter().any(is_reused) {
-        return Err(PushRefused::KeyReused {
-            partly: !pushed.iter().all(is_reused),
-        }
-        .into());
+        let partly = !pushed.iter().all(is_reused);
+        return Err(PushRefused::KeyReused { partly }.into());
     }
+
     let revision = pushed.iter().filter_map(|pushed| match pushed {
         Ok(pushed) => Some(pushed.revision),
         Err(PushRefused::Offline { as_of, .. }) => Some(*as_of),
         Err(_) => None,
     });
     let revision = revision.min().unwrap_or(0);
-    let (mut outcomes, stale, mut pushed) =
-        (BTreeMap::new(), pushed.iter().any(is_stale), pushed.iter());
-    let result = |user: &Arc<str>| {
-        let pushed = caller.reaches_user(user).then(|| {
-            pushed
+    let stale = pushed.iter().any(is_stale);
+
+    let mut pushed = pushed.iter();
+    let mut outcomes = BTreeMap::new();
+    let mut results = Vec::with_capacity(users.len());
+    for user in users {
+        let result = if caller.reaches_user(user) {
+            let result = pushed
                 .next()
-                .expect("every user that the caller reaches has a result")
-        });
-        let word = pushed.map_or(FORBIDDEN, outcome_label);
-        *outcomes.entry(word.to_owned()).or_default() += 1;
-        let told = UserPushed {
-            user: scope::bare(user).to_owned(),
-            outcome: word.to_owned(),
-            ..UserPushed::default()
+                .expect("every user that the caller reaches has a result");
+            user_result(user, Some(result))
+        } else {
+            user_result(user, None)
         };
-        let told = match &pushed {
-            Some(Ok(pushed)) => {
-                let Outcome {
-                    delivered,
-                    failed,
-                    queued,
-                    ..
-                } = Outcome::of(pushed);
-                let as_of_revision =
-                    (pushed.is_offline && pushed.stored.is_some()).then_some(pushed.revision);
-                UserPushed {
-                    delivered,
-                    failed,
-                    queued,
-                    as_of_revision,
-                    ..told
-                }
-            }
-            Some(Err(PushRefused::Offline { as_of, .. })) => UserPushed {
-                as_of_revision: Some(*as_of),
-                ..told
-            },
-            Some(Err(_)) | None => told,
-        };
-        let pushed = pushed.and_then(|pushed| pushed.as_ref().ok());
-        let replies = pushed
-            .iter()
-            .flat_map(|pushed| &pushed.results)
-            .filter_map(|result| result.reply.as_ref());
-        let reply_errors = replies
-            .filter(|reply| !matches!(reply, Ok(text) if &**text == "null"))
-            .count() as u64;
-        let (position, offline) = pushed.map(stored_fields).unwrap_or_default();
-        UserResult {
-            told,
-            reply_errors,
-            position,
-            offline,
-        }
-    };
-    let results = users.iter().map(result).collect();
+        *outcomes.entry(result.summary.outcome.clone()).or_default() += 1;
+        results.push(result);
+    }
+
     Ok(UserResults {
         id,
         outcomes,
@@ -241,4 +198,43 @@ fn answer(
         revision,
         stale,
     })
+}
+
+/// Result for one user. `pushed` is `None` if the caller does not reach the user.
+fn user_result(user: &str, pushed: Option<&PushResult>) -> UserResult {
+    let mut summary = UserPushed {
+        user: scope::bare(user).to_owned(),
+        outcome: pushed.map_or(FORBIDDEN, outcome_label).to_owned(),
+        ..UserPushed::default()
+    };
+    match pushed {
+        Some(Ok(report)) => {
+            let outcome = Outcome::of(report);
+            summary.delivered = outcome.delivered;
+            summary.failed = outcome.failed;
+            summary.queued = outcome.queued;
+            if report.is_offline && report.stored.is_some() {
+                summary.as_of_revision = Some(report.revision);
+            }
+        }
+        Some(Err(PushRefused::Offline { as_of, .. })) => summary.as_of_revision = Some(*as_of),
+        Some(Err(_)) | None => {}
+    }
+
+    let report = pushed.and_then(|pushed| pushed.as_ref().ok());
+    let replies = report
+        .iter()
+        .flat_map(|report| &report.results)
+        .filter_map(|result| result.reply.as_ref());
+    let reply_errors = replies
+        .filter(|reply| !matches!(reply, Ok(text) if &**text == "null"))
+        .count() as u64;
+
+    let stored = report.map(stored_fields).unwrap_or_default();
+    UserResult {
+        summary,
+        reply_errors,
+        position: stored.position,
+        offline: stored.offline,
+    }
 }

@@ -21,7 +21,13 @@ pub(super) struct SubscriptionChange {
 }
 
 /// Connections by the present session of their gateway.
-type Groups = BTreeMap<Epoch, (Arc<Session>, Vec<ConnectionId>)>;
+type Groups = BTreeMap<Epoch, Group>;
+
+/// Connections that one gateway is asked to change.
+struct Group {
+    session: Arc<Session>,
+    ids: Vec<ConnectionId>,
+}
 
 /// Changes the subscriptions of the connections that were `found` at this revision, and of the
 /// user's detached clients, which would otherwise resume with their former topics.
@@ -38,30 +44,37 @@ pub(super) async fn change(
         unanswered: Vec::new(),
         revision,
     };
-    let (view, mut asked, mut is_unknown) = (api.backend.view(), BTreeSet::new(), false);
+    let view = api.backend.view();
+    let mut asked = BTreeSet::new();
+    let mut is_unknown = false;
+
     for _ in 0..=MOVES_MAX {
         let former = former_connections(api, user, &mut answer.unanswered).await;
         let groups = groups(api, &found, former, &mut asked);
         let asks = groups
             .iter()
-            .map(|(epoch, (session, ids))| ask(api, (*epoch, session), ids, change));
+            .map(|(epoch, group)| ask(api, *epoch, group, change));
+
         let mut has_moved = false;
-        for ((session, ids), results) in groups.values().zip(join_all(asks).await) {
+        for (Group { session, ids }, results) in groups.values().zip(join_all(asks).await) {
             let Some(results) = results else {
                 is_unknown |= found.iter().any(|found| ids.contains(&found.id));
                 answer.unanswered.push(session.gateway.to_string());
                 continue;
             };
             has_moved |= results.contains(&Subscribed::Gone);
-            ids.iter()
-                .zip(results)
-                .for_each(|(id, result)| add(&mut answer, *id, result));
+            for (id, result) in ids.iter().zip(results) {
+                add(&mut answer, *id, result);
+            }
         }
+
+        // The client of a connection that is gone may have resumed at another gateway.
         if !has_moved || view.refresh(LINEARIZE_MAX).await.is_err() {
             break;
         }
         found = view.user(user).await.map(|at| at.value).unwrap_or_default();
     }
+
     answer.unanswered.sort();
     answer.unanswered.dedup();
     if answer.connections == 0 && is_unknown {
@@ -88,15 +101,13 @@ async fn former_connections(
         .of_user(user)
         .into_iter()
         .map(|former| (former.id, former.gateway));
+
     let searched = api.backend.search_detached(&Who::User(user.into())).await;
     unanswered.extend(searched.unanswered.iter().map(ToString::to_string));
+
+    let found = searched.found.into_iter();
     known
-        .chain(
-            searched
-                .found
-                .into_iter()
-                .map(|ended| (ended.id, ended.gateway)),
-        )
+        .chain(found.map(|ended| (ended.id, ended.gateway)))
         .collect()
 }
 
@@ -107,7 +118,7 @@ fn groups(
     former: Vec<(ConnectionId, Arc<str>)>,
     asked: &mut BTreeSet<ConnectionId>,
 ) -> Groups {
-    let (view, mut groups) = (api.backend.view(), Groups::new());
+    let view = api.backend.view();
     let live = found
         .iter()
         .map(|found| (found.id, found.id.epoch, Arc::clone(&found.session)));
@@ -121,12 +132,16 @@ fn groups(
             .find(|(_, session, _)| is_its(session))?;
         Some((id, epoch, session))
     });
-    for (id, epoch, session) in live.chain(former).filter(|(id, ..)| asked.insert(*id)) {
-        groups
-            .entry(epoch)
-            .or_insert((session, Vec::new()))
-            .1
-            .push(id);
+
+    let mut groups = Groups::new();
+    for (id, epoch, session) in live.chain(former) {
+        if asked.insert(id) {
+            let empty = Group {
+                session,
+                ids: Vec::new(),
+            };
+            groups.entry(epoch).or_insert(empty).ids.push(id);
+        }
     }
     groups
 }
@@ -134,8 +149,8 @@ fn groups(
 /// Asks one gateway. Returns a result for each connection; `None` without an answer.
 async fn ask(
     api: &Api,
-    (epoch, session): (Epoch, &Session),
-    ids: &[ConnectionId],
+    epoch: Epoch,
+    Group { session, ids }: &Group,
     SubscriptionChange { topics, begins }: &SubscriptionChange,
 ) -> Option<Vec<Subscribed>> {
     // The same as for a push, because an entry has to be committed.
@@ -147,6 +162,7 @@ async fn ask(
         begins: *begins,
         timeout_ms,
     };
+
     // Longer than `timeout_ms`, so that the gateway can report its own timeout.
     match api
         .backend
@@ -159,14 +175,12 @@ async fn ask(
                 "{} is a custom gateway, which keeps the topics of its clients itself",
                 session.gateway
             );
-            Some(vec![
-                Subscribed::Refused {
-                    code: String::from("unsupported"),
-                    why,
-                    temporary: false
-                };
-                ids.len()
-            ])
+            let refused = Subscribed::Refused {
+                code: String::from("unsupported"),
+                why,
+                temporary: false,
+            };
+            Some(vec![refused; ids.len()])
         }
         _ => None,
     }

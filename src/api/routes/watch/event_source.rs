@@ -11,7 +11,7 @@ use switchboard_runtime::random;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::{HEARTBEAT, StreamFormat};
+use super::{HEARTBEAT, WatchFormat};
 use crate::{Api, Error, Feed, FeedError, FeedRequest, marks};
 
 /// Pause before a feed is opened again, and before a browser reconnects after the end of its
@@ -32,9 +32,9 @@ struct EventStream {
     request: FeedRequest,
     feed: Option<Feed>,
     /// Start of the time without any line from a feed.
-    out_since: Option<Instant>,
+    down_since: Option<Instant>,
     /// Whether the stream has reported this problem.
-    is_told: bool,
+    is_reported: bool,
     stop: CancellationToken,
     _permit: SharePermit,
 }
@@ -51,11 +51,12 @@ pub(super) fn frames(
         api,
         request,
         feed: None,
-        out_since: None,
-        is_told: false,
+        down_since: None,
+        is_reported: false,
         stop,
         _permit: permit,
     };
+
     let all = stream::unfold(events, |mut events| async move {
         let stop = events.stop.clone();
         let frame = stop.run_until_cancelled(events.next()).await??;
@@ -75,42 +76,47 @@ impl EventStream {
         let Some(feed) = &mut self.feed else {
             return self.open().await;
         };
+
         let silence = sleep_until(Instant::now() + HEARTBEAT);
         let item = tokio::select! {
             biased;
             item = feed.next() => item,
-            () = silence => return Some(StreamFormat::ServerSentEvents.heartbeat()),
+            () = silence => return Some(WatchFormat::ServerSentEvents.heartbeat()),
         };
         let Some(item) = item else {
             // Either the process can't continue the feed, or this reader fell behind. The next
             // attempt gives the reason.
             self.feed = None;
-            return Some(StreamFormat::ServerSentEvents.heartbeat());
+            return Some(WatchFormat::ServerSentEvents.heartbeat());
         };
-        (self.out_since, self.is_told) = (None, false);
-        let resume = item
+
+        self.down_since = None;
+        self.is_reported = false;
+        let (from, settled) = item
             .resume
             .as_deref()
             .and_then(marks::read)
             .unwrap_or((item.mark, None));
-        (self.request.from, self.request.settled) = (Some(resume.0), resume.1);
-        Some(StreamFormat::ServerSentEvents.frame(&item))
+        self.request.from = Some(from);
+        self.request.settled = settled;
+        Some(WatchFormat::ServerSentEvents.frame(&item))
     }
 
     /// Opens the feed, or reports the reason for a failure.
     async fn open(&mut self) -> Option<Bytes> {
-        if let Some(since) = self.out_since {
+        if let Some(since) = self.down_since {
             if since.elapsed() >= ENDS_AFTER {
                 return None;
             }
             sleep(random::jittered(RETRY, 0.3)).await;
         }
+
         match self.api.backend.feed(self.request.clone()).await {
             Ok(feed) => {
                 self.feed = Some(feed);
                 // If this feed ends before its first line, the next attempt follows after a pause.
-                self.out_since.get_or_insert_with(Instant::now);
-                Some(StreamFormat::ServerSentEvents.heartbeat())
+                self.down_since.get_or_insert_with(Instant::now);
+                Some(WatchFormat::ServerSentEvents.heartbeat())
             }
             Err(refused) => Some(self.refused(refused)),
         }
@@ -120,15 +126,17 @@ impl EventStream {
         if let FeedError::Compacted { oldest } | FeedError::Ahead { oldest, .. } = refused {
             // The stream continues with the oldest retained change, also after a reconnect. A
             // second error in a row is followed by a pause.
-            if std::mem::replace(&mut self.is_told, true) {
-                self.out_since.get_or_insert_with(Instant::now);
+            if std::mem::replace(&mut self.is_reported, true) {
+                self.down_since.get_or_insert_with(Instant::now);
             }
-            (self.request.from, self.request.settled) = (Some((oldest, None)), None);
+            self.request.from = Some((oldest, None));
+            self.request.settled = None;
             return event(refused.into(), Some(&marks::text((oldest, None))));
         }
-        self.out_since.get_or_insert_with(Instant::now);
-        if std::mem::replace(&mut self.is_told, true) {
-            return StreamFormat::ServerSentEvents.heartbeat();
+
+        self.down_since.get_or_insert_with(Instant::now);
+        if std::mem::replace(&mut self.is_reported, true) {
+            return WatchFormat::ServerSentEvents.heartbeat();
         }
         event(refused.into(), None)
     }

@@ -39,7 +39,7 @@ pub(super) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Reason for the end of a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum CloseReason {
     /// The process has closed the socket, or the socket has broken.
     Lost,
     /// This gateway stops.
@@ -53,7 +53,7 @@ pub(super) enum End {
     Detached,
 }
 
-impl End {
+impl CloseReason {
     fn frame(&self) -> Option<CloseFrame> {
         let (code, reason) = match self {
             Self::Lost => return None,
@@ -106,15 +106,16 @@ pub(super) struct Head<'a> {
 }
 
 impl Incoming {
-    fn of_binary(mut bytes: Bytes) -> Result<Self, End> {
+    fn of_binary(mut bytes: Bytes) -> Result<Self, CloseReason> {
         let length = bytes
             .try_get_u32()
             .ok()
             .map(|length| length as usize)
             .filter(|length| *length <= bytes.len());
         let length = length.ok_or_else(|| {
-            End::Violation("a binary frame begins with the length of its JSON".into())
+            CloseReason::Violation("a binary frame begins with the length of its JSON".into())
         })?;
+
         Ok(Self {
             json: bytes.split_to(length),
             payload: Some(bytes),
@@ -123,40 +124,43 @@ impl Incoming {
     }
 
     /// Frames of the message, in their order.
-    pub(super) fn heads(&self) -> Result<impl Iterator<Item = Head<'_>>, End> {
+    pub(super) fn heads(&self) -> Result<impl Iterator<Item = Head<'_>>, CloseReason> {
         // Serde checks each part of bytes for UTF-8, but trusts a text.
         let text = str::from_utf8(&self.json)
-            .map_err(|_| End::Violation("a frame is not UTF-8".into()))?;
+            .map_err(|_| CloseReason::Violation("a frame is not UTF-8".into()))?;
+
         let parsed = if !text.trim_ascii_start().starts_with('[') {
             serde_json::from_str(text).map(|head| (Some(head), Vec::new()))
         } else if self.payload.is_none() && text.len() <= ARRAY_BYTES_MAX {
             serde_json::from_str(text).map(|heads| (None, heads))
         } else {
-            return Err(End::Violation(format!(
+            return Err(CloseReason::Violation(format!(
                 "an array is a text message of at most {ARRAY_BYTES_MAX} bytes"
             )));
         };
+
         let (lone, many) =
-            parsed.map_err(|error| End::Violation(format!("malformed frame: {error}")))?;
+            parsed.map_err(|error| CloseReason::Violation(format!("malformed frame: {error}")))?;
         Ok(lone.into_iter().chain(many))
     }
 }
 
 impl<'a> Head<'a> {
-    pub(super) fn id(&self) -> Result<u64, End> {
+    pub(super) fn id(&self) -> Result<u64, CloseReason> {
         self.needs("id", self.id)
     }
 
-    pub(super) fn re(&self) -> Result<u64, End> {
+    pub(super) fn re(&self) -> Result<u64, CloseReason> {
         self.needs("re", self.re)
     }
 
-    pub(super) fn seq(&self) -> Result<u64, End> {
+    pub(super) fn seq(&self) -> Result<u64, CloseReason> {
         self.needs("seq", self.seq)
     }
 
-    fn needs(&self, name: &str, number: Option<u64>) -> Result<u64, End> {
-        number.ok_or_else(|| End::Violation(format!("a frame lacks `{name}`: {}", self.kind)))
+    fn needs(&self, name: &str, number: Option<u64>) -> Result<u64, CloseReason> {
+        number
+            .ok_or_else(|| CloseReason::Violation(format!("a frame lacks `{name}`: {}", self.kind)))
     }
 
     /// Text of the body, which is a part of the frame.
@@ -178,7 +182,7 @@ pub(super) fn parse_body<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Err
 /// Reads the next message. Cancel-safe.
 pub(super) async fn next(
     socket: &mut (impl Stream<Item = tungstenite::Result<Message>> + Unpin),
-) -> Result<Incoming, End> {
+) -> Result<Incoming, CloseReason> {
     loop {
         return match socket.next().await {
             Some(Ok(Message::Text(text))) => Ok(Incoming {
@@ -188,11 +192,11 @@ pub(super) async fn next(
             }),
             Some(Ok(Message::Binary(bytes))) => Incoming::of_binary(bytes),
             Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => continue,
-            Some(Err(tungstenite::Error::Capacity(_))) => Err(End::TooLarge),
+            Some(Err(tungstenite::Error::Capacity(_))) => Err(CloseReason::TooLarge),
             Some(Err(tungstenite::Error::Utf8(_))) => {
-                Err(End::Violation("a text frame is not UTF-8".into()))
+                Err(CloseReason::Violation("a text frame is not UTF-8".into()))
             }
-            Some(Ok(Message::Close(_)) | Err(_)) | None => Err(End::Lost),
+            Some(Ok(Message::Close(_)) | Err(_)) | None => Err(CloseReason::Lost),
         };
     }
 }
@@ -205,13 +209,18 @@ pub(super) fn in_arrays(frames: Vec<Frame>) -> impl Iterator<Item = Frame> {
         let Frame::Text(json) = &mut message else {
             return Some(message);
         };
+
         let first_bytes = json.len();
         // The brackets and a comma take three bytes.
-        let fits = |next: &Frame, bytes| matches!(next, Frame::Text(next) if bytes + next.len() + 3 <= ARRAY_BYTES_MAX);
+        let fits = |next: &Frame, bytes| match next {
+            Frame::Text(next) => bytes + next.len() + 3 <= ARRAY_BYTES_MAX,
+            Frame::Binary(_) => false,
+        };
         while let Some(Frame::Text(next)) = frames.next_if(|next| fits(next, json.len())) {
             json.push(b',');
             json.extend_from_slice(&next);
         }
+
         if json.len() > first_bytes {
             json.insert(0, b'[');
             json.push(b']');
@@ -224,20 +233,20 @@ pub(super) fn in_arrays(frames: Vec<Frame>) -> impl Iterator<Item = Frame> {
 pub(super) async fn write(
     socket: &mut (impl Sink<Message> + Unpin),
     frames: impl IntoIterator<Item = Frame>,
-) -> Result<(), End> {
+) -> Result<(), CloseReason> {
     for frame in frames {
         let message = match frame {
             Frame::Text(json) => Message::Text(json.try_into().expect("JSON is UTF-8")),
             Frame::Binary(bytes) => Message::Binary(bytes.into()),
         };
-        socket.feed(message).await.map_err(|_| End::Lost)?;
+        socket.feed(message).await.map_err(|_| CloseReason::Lost)?;
     }
-    socket.flush().await.map_err(|_| End::Lost)
+    socket.flush().await.map_err(|_| CloseReason::Lost)
 }
 
 /// Closes the socket. Reading on keeps the kernel from resetting it before the process has the
 /// last frames.
-pub(super) async fn close(socket: &mut Socket, end: &End) {
+pub(super) async fn close(socket: &mut Socket, end: &CloseReason) {
     let closing = async {
         if socket.close(end.frame()).await.is_ok() {
             while let Some(Ok(_)) = socket.next().await {}
@@ -254,6 +263,7 @@ pub(super) fn response(api: &Api, id: u64, response: Result<Response, Error>) ->
     {
         telemetry::limit_exceeded(&api.process, limit);
     }
+
     let response = response.into_response();
     let status = response.status();
     let body = axum::body::to_bytes(response.into_body(), usize::MAX)

@@ -45,6 +45,7 @@ impl PostError {
                 retry_after,
             }))
         };
+
         match answer {
             Ok(answer) if answer.status.is_success() => Ok(()),
             Ok(answer) if answer.status == StatusCode::GONE => {
@@ -79,6 +80,7 @@ fn describe(answer: &Response) -> String {
         .filter(|c| !c.is_control())
         .take(SHOWN_CHARS_MAX)
         .collect();
+
     if text.is_empty() {
         format!("answered {}", answer.status)
     } else {
@@ -93,6 +95,7 @@ fn retry_after(headers: &HeaderMap, now_ms: u64) -> Duration {
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default()
         .trim();
+
     let until = || {
         clock::wall_ms_of_http_date(text)
             .map(|until| Duration::from_millis(until.saturating_sub(now_ms)))
@@ -142,7 +145,8 @@ mod tests {
     #[test]
     fn a_refusal_is_told_in_one_line() {
         let describe = |body: &'static str| {
-            let (status, headers) = (StatusCode::BAD_REQUEST, HeaderMap::new());
+            let status = StatusCode::BAD_REQUEST;
+            let headers = HeaderMap::new();
             describe(&Response {
                 status,
                 headers,

@@ -84,8 +84,17 @@ pub struct RetryPolicy {
     pub longest: Duration,
     /// Time after which a refused change is given up.
     pub dead_after: Duration,
-    /// Maximum changes and bytes in one request.
-    pub batch_max: (usize, usize),
+    /// Limit of one request.
+    pub batch_max: BatchLimit,
+}
+
+/// Limit of a request. Its first change always fits.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchLimit {
+    /// Maximum number of changes.
+    pub events: usize,
+    /// Maximum size of all changes.
+    pub bytes: usize,
 }
 
 impl RetryPolicy {
@@ -95,16 +104,18 @@ impl RetryPolicy {
             first: PAUSE_MIN,
             longest: PAUSE_MAX,
             dead_after,
-            batch_max: (BATCH_EVENTS_MAX, BATCH_BYTES_MAX),
+            batch_max: BatchLimit {
+                events: BATCH_EVENTS_MAX,
+                bytes: BATCH_BYTES_MAX,
+            },
         }
     }
 
     fn pause(&self, attempts: u32, refused_while_up: u32) -> Duration {
-        let doubled = self.first.saturating_mul(
-            1_u32
-                .checked_shl(attempts.saturating_sub(1))
-                .unwrap_or(u32::MAX),
-        );
+        let doublings = attempts.saturating_sub(1);
+        let factor = 1_u32.checked_shl(doublings).unwrap_or(u32::MAX);
+        let doubled = self.first.saturating_mul(factor);
+
         // Short pauses show soon whether a receiver that takes others refuses this one for good.
         let longest = if (1..BLOCKING_REFUSALS_MAX).contains(&refused_while_up) {
             PAUSE_MAX_WHILE_UP
@@ -224,9 +235,7 @@ impl RetryQueues {
             .behind
             .iter()
             .map(|(_, place)| *place)
-            .chain([self.progress.next])
-            .min()
-            .expect("there is one")
+            .fold(self.progress.next, FeedPlace::min)
     }
 
     /// Adds the next change, unless the receiver got it from another leader.
@@ -240,14 +249,11 @@ impl RetryQueues {
     /// Adds a notice for the receiver that changes up to this revision are no longer retained.
     pub(super) fn push_compacted(&mut self, oldest: Revision) {
         let event = format!(r#"{{"type":"compacted","oldest_revision":{oldest}}}"#);
-        self.insert(
-            None,
-            FeedPlace {
-                revision: oldest,
-                n: u32::MAX,
-            },
-            event.into(),
-        );
+        let place = FeedPlace {
+            revision: oldest,
+            n: u32::MAX,
+        };
+        self.insert(None, place, event.into());
     }
 
     fn insert(&mut self, key: QueueKey, place: FeedPlace, event: Bytes) {
@@ -273,6 +279,7 @@ impl RetryQueues {
         if self.in_flight == IN_FLIGHT_MAX || self.silent_until.is_some_and(|until| now < until) {
             return None;
         }
+
         let mut batch = EventBatch::default();
         if may_retry
             && self.retries_in_flight < RETRIES_IN_FLIGHT_MAX
@@ -299,6 +306,7 @@ impl RetryQueues {
                 self.fill(&mut batch, key);
             }
         }
+
         if batch.counts.is_empty() {
             return None;
         }
@@ -313,6 +321,7 @@ impl RetryQueues {
             .retry_states
             .get(&key)
             .map_or(usize::MAX, |state| state.event_count);
+
         let before = batch.events.len();
         for (_, event) in self.changes.items(&key).take(limit) {
             if !batch.has_room(event, self.policy.batch_max) {
@@ -321,6 +330,7 @@ impl RetryQueues {
             batch.bytes += event.len();
             batch.events.push(event.clone());
         }
+
         batch.counts.push((key, batch.events.len() - before));
     }
 
@@ -329,6 +339,7 @@ impl RetryQueues {
         let retry = self.retry_times.first_key_value().map(|((due, _), _)| *due);
         let retry = retry.filter(|_| self.retries_in_flight < RETRIES_IN_FLIGHT_MAX);
         let retry = retry.map(|due| self.silent_until.map_or(due, |until| until.max(due)));
+
         let end_of_silence = self.silent_until.filter(|_| self.changes.ready_count() > 0);
         let next = [retry, end_of_silence].into_iter().flatten().min();
         next.filter(|_| self.in_flight < IN_FLIGHT_MAX)
@@ -341,6 +352,7 @@ impl RetryQueues {
         if std::mem::take(&mut self.is_down) {
             self.bring_retries_forward(now);
         }
+
         for (key, count) in batch.counts {
             self.retry_states.remove(&key);
             self.progress.delivered += self.take_first(&key, count).len() as u64;
@@ -362,6 +374,7 @@ impl RetryQueues {
         if !refusal.retry_after.is_zero() {
             self.silent_until = self.silent_until.max(Some(now + refusal.retry_after));
         }
+
         for (key, event_count) in batch.counts {
             let error = Arc::clone(&refusal.error);
             let state = match self.retry_states.remove(&key) {
@@ -390,13 +403,16 @@ impl RetryQueues {
                     }
                 }
             };
-            let (attempts, refused_while_up) = (state.attempts, state.refused_while_up);
+
+            let attempts = state.attempts;
+            let refused_while_up = state.refused_while_up;
             let deadline = state.since + self.policy.dead_after;
             if now >= deadline || (refused_while_up >= BLOCKING_REFUSALS_MAX && !self.has_room()) {
                 self.give_up(key, &state, now_ms);
                 continue;
             }
             self.is_down |= attempts > 1 && refused_while_up == 0;
+
             // The last attempt is made at the deadline, not a long pause later.
             let pause = self.policy.pause(attempts, refused_while_up);
             let due = (now + pause).min(deadline).max(now + refusal.retry_after);
@@ -417,8 +433,8 @@ impl RetryQueues {
         for ((due, place), key) in std::mem::take(&mut self.retry_times) {
             let was_down = self.retry_states[&key].refused_while_up == 0;
             let soon = now + Duration::from_millis(random::below(spread_ms.max(1)));
-            self.retry_times
-                .insert((if was_down { due.min(soon) } else { due }, place), key);
+            let due = if was_down { due.min(soon) } else { due };
+            self.retry_times.insert((due, place), key);
         }
     }
 
@@ -428,6 +444,7 @@ impl RetryQueues {
         if self.has_room() {
             return;
         }
+
         let is_blocking =
             |key: &QueueKey| self.retry_states[key].is_blocking(now, self.last_success);
         let blocking: Vec<_> = self
@@ -436,10 +453,12 @@ impl RetryQueues {
             .filter(|(_, key)| is_blocking(key))
             .map(|(at, _)| *at)
             .collect();
+
         for at in blocking {
             if self.waiting() <= WAITING_EVENTS_MAX / 2 && self.bytes <= WAITING_BYTES_MAX / 2 {
                 break;
             }
+
             let key = self.retry_times.remove(&at).expect("it was just seen");
             let state = self
                 .retry_states
@@ -467,6 +486,7 @@ impl RetryQueues {
                 event: String::from_utf8_lossy(&event).into(),
             });
         }
+
         trim_letters(&mut self.dead_letters);
         self.unrecorded.push_back((self.progress.dead, key));
     }
@@ -478,6 +498,7 @@ impl RetryQueues {
             .iter()
             .map(|(_, event)| event.len())
             .sum::<usize>();
+
         self.first_places.remove(&completed[0].0);
         if let Some((place, _)) = self.changes.items(key).next() {
             self.first_places.insert(*place, key.clone());
@@ -498,6 +519,7 @@ impl RetryQueues {
                 .map(|(key, place)| (key.clone(), read.max(*place)));
             behind.extend(unread);
         }
+
         let mut next = read.max(self.progress.next);
         // A source may hold back changes that come before some of those in the queues.
         for (place, key) in self.first_places.range(..next) {
@@ -509,6 +531,7 @@ impl RetryQueues {
             }
             behind.insert(key.clone(), *place);
         }
+
         self.progress.next = next;
         self.progress.behind = behind.into_iter().collect();
         let since_ms = self.retry_states.values().map(|state| state.since_ms).min();
@@ -516,6 +539,7 @@ impl RetryQueues {
             since_ms,
             error: Arc::clone(&self.last_error),
         });
+
         (self.progress.clone(), self.dead_letters.clone())
     }
 
@@ -523,6 +547,7 @@ impl RetryQueues {
     pub(super) fn confirm(&mut self, report: &WebhookReport) {
         self.dead_letters
             .retain(|letter| letter.number > report.dead);
+
         while let Some((_, key)) = self
             .unrecorded
             .pop_front_if(|(dead, _)| *dead <= report.dead)
@@ -543,8 +568,8 @@ impl RetryState {
 
 impl EventBatch {
     /// Whether the change fits. The first one always does, however large it is.
-    fn has_room(&self, event: &Bytes, (events_max, bytes_max): (usize, usize)) -> bool {
-        let (count, bytes) = (self.events.len(), self.bytes + event.len());
-        count == 0 || (count < events_max && bytes <= bytes_max)
+    fn has_room(&self, event: &Bytes, max: BatchLimit) -> bool {
+        let count = self.events.len();
+        count == 0 || (count < max.events && self.bytes + event.len() <= max.bytes)
     }
 }

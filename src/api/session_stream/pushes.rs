@@ -3,7 +3,6 @@
 //! They enter a [`Sequence`], which keeps that order without a wait for any result.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -25,9 +24,10 @@ use crate::Error;
 use crate::extract::request;
 use crate::middleware::access;
 use crate::pusher::cache;
-use crate::routes::push::answers::outcome_label;
+use crate::routes::push::answers::{CompletedPush, outcome_label};
 use crate::routes::push::batch::check_target;
-use crate::routes::push::body::{PushBody, PushId, StreamPush};
+use crate::routes::push::body::{PushAddress, PushBody, PushId, StreamPush};
+use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::push::{answers, no_such_connection, targets};
 
 /// Most open pushes of one stream. A receiver that takes nothing keeps its pushes open until their
@@ -39,7 +39,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// Open push, as its response needs it.
 #[derive(Debug, Clone, Copy)]
-struct Ticket {
+struct OpenPush {
     /// Id of its frame.
     id: u64,
     /// Memory that it takes.
@@ -47,14 +47,11 @@ struct Ticket {
     arrived: Instant,
 }
 
-type Numbered = (Ticket, PushRequest);
-
 /// Open pushes of one stream.
 pub(super) struct Pushes<'a> {
     peer: &'a Peer,
     stream: &'a CarriedStream,
-    /// Name and nonce of the process.
-    process: &'a (Arc<str>, Arc<str>),
+    process: &'a ProcessIdentity,
     state: Lock<State>,
     sequence: Sequence,
     /// Wakes [`Self::admit`].
@@ -65,10 +62,10 @@ pub(super) struct Pushes<'a> {
 
 #[derive(Debug)]
 struct State {
-    /// Pushes whose targets are not checked yet, each with the key of its ticket.
+    /// Pushes whose targets are not checked yet, each with its key in `open`.
     unchecked: Vec<(usize, PushRequest)>,
     /// Pushes without a response, and the memory that they take.
-    open: Slab<Ticket>,
+    open: Slab<OpenPush>,
     bytes: usize,
     share: QueueShare,
 }
@@ -77,7 +74,7 @@ impl<'a> Pushes<'a> {
     pub(super) fn new(
         peer: &'a Peer,
         stream: &'a CarriedStream,
-        process: &'a (Arc<str>, Arc<str>),
+        process: &'a ProcessIdentity,
     ) -> Self {
         let share = QueueShare::new(&peer.api.open_pushes, peer.caller.tenant.app());
         let state = State {
@@ -103,16 +100,13 @@ impl<'a> Pushes<'a> {
 
     /// Queues the push of a frame, or answers it with its error.
     pub(super) fn add(&self, id: u64, head: &Head<'_>, frame: &Incoming) {
-        if let Err(refused) = self
-            .push_of(id, head, frame)
-            .and_then(|push| self.queue(push))
-        {
+        if let Err(refused) = self.try_add(id, head, frame) {
             self.stream
                 .tell(frames::response(&self.peer.api, id, Err(refused)));
         }
     }
 
-    fn push_of(&self, id: u64, head: &Head<'_>, frame: &Incoming) -> Result<Numbered, Error> {
+    fn try_add(&self, id: u64, head: &Head<'_>, frame: &Incoming) -> Result<(), Error> {
         let Peer { api, caller, .. } = self.peer;
         caller.check_role(Role::Push)?;
         access::check_rate(api, caller).map_err(Error::repeatable)?;
@@ -130,15 +124,15 @@ impl<'a> Pushes<'a> {
             ..push.into_body()
         };
         body.check_size(&api.limits)?;
-        let request = caller.sends(body.request(&source, address, &caller.tenant, &api.limits)?);
-        Ok((
-            Ticket {
-                id,
-                bytes: request.bytes() + beside_payload,
-                arrived: frame.arrived,
-            },
-            request,
-        ))
+        let request =
+            caller.with_sender(body.request(&source, address, &caller.tenant, &api.limits)?);
+
+        let open_push = OpenPush {
+            id,
+            bytes: request.bytes() + beside_payload,
+            arrived: frame.arrived,
+        };
+        self.queue(open_push, request)
     }
 
     /// Target of a push, and the id that the route of this target would give it.
@@ -146,19 +140,15 @@ impl<'a> Pushes<'a> {
         &self,
         push: &StreamPush<'_>,
         elements: Vec<Bytes>,
-    ) -> Result<(Target, PushId), Error> {
-        let (tenant, key) = (
-            &self.peer.caller.tenant,
-            push.idempotency_key.as_deref().map(str::as_bytes),
-        );
+    ) -> Result<PushAddress, Error> {
+        let tenant = &self.peer.caller.tenant;
+        let key = push.idempotency_key.as_deref().map(str::as_bytes);
         let one_receiver = || {
             Error::bad_request(
                 "user, connection, topic, topics, session, sessions_of, all: a push names exactly one",
             )
         };
-        let named = |kind: &str, name: Arc<str>, target: fn(Arc<str>) -> Target| {
-            PushId::new(key, &[kind, &name]).map(|id| (target(name), id))
-        };
+
         match (
             &push.user,
             &push.connection,
@@ -168,9 +158,11 @@ impl<'a> Pushes<'a> {
             push.all,
         ) {
             (None, None, None, None, None, false) if let Some(names) = &push.sessions_of => {
+                let fallback = push.fallback.as_deref();
                 targets::processes(
                     tenant,
-                    (names, push.fallback.as_deref()),
+                    names,
+                    fallback,
                     elements,
                     Some(self.process.clone()),
                     key,
@@ -178,59 +170,69 @@ impl<'a> Pushes<'a> {
             }
             _ if push.sessions_of.is_some() => Err(one_receiver()),
             (Some(user), None, None, None, None, false) => {
-                named("user", tenant.user(user)?, Target::User)
+                let user = tenant.user(user)?;
+                Ok(PushAddress {
+                    id: PushId::new(key, &["user", &user])?,
+                    target: Target::User(user),
+                })
             }
             (None, Some(text), None, None, None, false) => {
                 let id = request::connection(text)?
                     .ok_or_else(|| no_such_connection(text, self.peer.api.backend.view()))?;
-                Ok((
-                    Target::Connection(id),
-                    PushId::new(key, &["connection", text])?,
-                ))
+                Ok(PushAddress {
+                    target: Target::Connection(id),
+                    id: PushId::new(key, &["connection", text])?,
+                })
             }
             (None, None, Some(topic), None, None, false) => {
-                named("topic", tenant.topic(topic)?, Target::Topic)
+                let topic = tenant.topic(topic)?;
+                Ok(PushAddress {
+                    id: PushId::new(key, &["topic", &topic])?,
+                    target: Target::Topic(topic),
+                })
             }
             (None, None, None, Some(names), None, false) => {
-                let topics = targets::topics(tenant, ("topics", names))?;
-                targets::id_of_list(key, &topics).map(|id| (Target::Topics(topics), id))
+                let topics = targets::topics(tenant, "topics", names)?;
+                Ok(PushAddress {
+                    id: targets::id_of_list(key, &topics)?,
+                    target: Target::Topics(topics),
+                })
             }
-            (None, None, None, None, Some(text), false) => {
-                let target = Target::Session(request::session("session", text)?);
-                Ok((
-                    target,
-                    PushId::new(key, &[&tenant.stored("session"), text])?,
-                ))
-            }
-            (None, None, None, None, None, true) => Ok((
-                tenant.everybody(),
-                PushId::new(key, &[&tenant.stored("all")])?,
-            )),
+            (None, None, None, None, Some(text), false) => Ok(PushAddress {
+                target: Target::Session(request::session("session", text)?),
+                id: PushId::new(key, &[&tenant.stored("session"), text])?,
+            }),
+            (None, None, None, None, None, true) => Ok(PushAddress {
+                target: tenant.everybody(),
+                id: PushId::new(key, &[&tenant.stored("all")])?,
+            }),
             _ => Err(one_receiver()),
         }
     }
 
-    fn queue(&self, (ticket, request): Numbered) -> Result<(), Error> {
+    fn queue(&self, open_push: OpenPush, request: PushRequest) -> Result<(), Error> {
         let state = &mut *self.state.lock();
         let no_room = |why| {
             Error::new(ErrorCode::RateLimited, why)
                 .applied(Applied::No)
-                .beyond("open_pushes")
+                .with_limit("open_pushes")
         };
+
         if state.open.len() >= PUSHES_MAX || state.bytes > BYTES_MAX {
             let why = format!(
                 "this stream has {PUSHES_MAX} open pushes, or {BYTES_MAX} bytes of them; wait for responses"
             );
             return Err(no_room(why));
         }
-        if !state.share.try_cover(state.bytes + ticket.bytes) {
+        if !state.share.try_cover(state.bytes + open_push.bytes) {
             return Err(no_room(String::from(
                 "the open pushes of this app fill its share; wait for responses",
             )));
         }
 
-        state.bytes += ticket.bytes;
-        state.unchecked.push((state.open.insert(ticket), request));
+        state.bytes += open_push.bytes;
+        let key = state.open.insert(open_push);
+        state.unchecked.push((key, request));
         if state.unchecked.len() == 1 {
             self.added.notify_one();
         }
@@ -289,7 +291,12 @@ impl<'a> Pushes<'a> {
             result,
         } in run
         {
-            let response = result.map(|report| answers::single_body((request, &report)));
+            let response = result.map(|report| {
+                answers::single_body(CompletedPush {
+                    request,
+                    report: &report,
+                })
+            });
             self.respond(tag, request, response.map_err(Error::from));
         }
     }
@@ -300,7 +307,7 @@ impl<'a> Pushes<'a> {
         request: &PushRequest,
         response: Result<(StatusCode, Vec<u8>), Error>,
     ) {
-        let Ticket { id, .. } = self.state.lock().close(key);
+        let OpenPush { id, .. } = self.state.lock().close(key);
         let frame = match response {
             Ok((status, body)) => frames::response_of(id, status, &body),
             Err(error) => frames::response(&self.peer.api, id, Err(error)),
@@ -315,11 +322,11 @@ impl<'a> Pushes<'a> {
 }
 
 impl State {
-    /// Removes the ticket of a push, and frees its memory.
-    fn close(&mut self, key: usize) -> Ticket {
-        let ticket = self.open.remove(key);
-        self.bytes -= ticket.bytes;
+    /// Removes an open push, and frees its memory.
+    fn close(&mut self, key: usize) -> OpenPush {
+        let open_push = self.open.remove(key);
+        self.bytes -= open_push.bytes;
         self.share.try_cover(self.bytes);
-        ticket
+        open_push
     }
 }

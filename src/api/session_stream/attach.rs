@@ -20,10 +20,11 @@ use tokio::time::sleep;
 
 use super::Peer;
 use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME, Options};
-use super::frames::{self, End, Socket};
+use super::frames::{self, CloseReason, Socket};
 use super::path::Path;
 use super::pushes::PUSHES_MAX;
 use crate::extract::request;
+use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::session_bodies::default_lease_ms;
 use crate::routes::{sessions, sync};
 use crate::{Error, answer};
@@ -77,7 +78,7 @@ impl AttachBody {
 pub(super) async fn attach<'a>(
     socket: &mut Socket,
     peer: &'a Peer,
-) -> Result<AttachedStream<'a>, End> {
+) -> Result<AttachedStream<'a>, CloseReason> {
     let hello = json!({
         "type": "hello",
         "version": VERSION,
@@ -88,32 +89,33 @@ pub(super) async fn attach<'a>(
         "push_bytes_max": peer.api.limits.push_bytes_max,
     });
     frames::write(socket, [Frame::Text(hello.to_string().into())]).await?;
+
     let first = Deadline::after(ATTACH_WITHIN)
         .limit(frames::next(socket))
         .await;
-    let first = first.map_err(|_| End::Violation("no `attach` within 10 s".into()))??;
+    let first = first.map_err(|_| CloseReason::Violation("no `attach` within 10 s".into()))??;
     let mut heads = first.heads()?;
     let head = heads
         .next()
         .filter(|head| head.kind == "attach" && heads.next().is_none());
     let head = head.ok_or_else(|| {
-        End::Violation("the first frame must be `attach`, alone in its message".into())
+        CloseReason::Violation("the first frame must be `attach`, alone in its message".into())
     })?;
-    let (id, body) = (head.id()?, head.body());
+
+    let id = head.id()?;
+    let body = head.body();
     let result =
-        await_with_heartbeats(socket, peer, async { carry_out(peer, body?).await }).await?;
-    let response = result
-        .as_ref()
-        .map(|(_, answer)| answer::json(StatusCode::OK, answer))
-        .map_err(Clone::clone);
-    frames::write(
-        socket,
-        [Frame::Text(frames::response(&peer.api, id, response))],
-    )
-    .await?;
-    result
-        .map(|(attached, _)| attached)
-        .map_err(|_| End::Detached)
+        await_with_heartbeats(socket, peer, async { attach_session(peer, body?).await }).await?;
+
+    let response = match &result {
+        Ok((_, answer)) => Ok(answer::json(StatusCode::OK, answer)),
+        Err(error) => Err(error.clone()),
+    };
+    let response = Frame::Text(frames::response(&peer.api, id, response));
+    frames::write(socket, [response]).await?;
+
+    let (attached, _) = result.map_err(|_| CloseReason::Detached)?;
+    Ok(attached)
 }
 
 /// Awaits the result of an `attach`. Without heartbeats, a slow one would look like a lost carrier.
@@ -121,20 +123,25 @@ async fn await_with_heartbeats<T>(
     socket: &mut Socket,
     peer: &Peer,
     work: impl Future<Output = T>,
-) -> Result<T, End> {
+) -> Result<T, CloseReason> {
     let mut work = pin!(work);
     loop {
         tokio::select! {
             result = &mut work => return Ok(result),
-            early = frames::next(socket) => return early.and(Err(End::Violation("wait for the response to `attach`".into()))),
-            () = sleep(HEARTBEAT) => frames::write(socket, [Frame::Text(HEARTBEAT_FRAME.into())]).await?,
-            () = peer.stop.cancelled() => return Err(End::Stopping),
+            early = frames::next(socket) => {
+                early?;
+                return Err(CloseReason::Violation("wait for the response to `attach`".into()));
+            }
+            () = sleep(HEARTBEAT) => {
+                frames::write(socket, [Frame::Text(HEARTBEAT_FRAME.into())]).await?;
+            }
+            () = peer.stop.cancelled() => return Err(CloseReason::Stopping),
         }
     }
 }
 
 /// Attaches the session of the process, or a new one if that is over.
-async fn carry_out(
+async fn attach_session(
     peer: &Peer,
     body: AttachBody,
 ) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
@@ -149,10 +156,12 @@ async fn carry_out(
         kinds,
         ..
     } = body;
+
     if number == 0 {
         return Err(Error::bad_request("attachment: 0; the first one is 1"));
     }
     request::name("gateway", &gateway)?;
+
     // No app can take the name of another one's gateway.
     let app = peer.caller.tenant.app();
     let gateway = app.map_or_else(|| gateway.clone(), |app| format!("{app}:{gateway}"));
@@ -163,10 +172,11 @@ async fn carry_out(
         app: app.map(Into::into),
         url: sessions::client_url(url.as_deref())?,
     });
-    let process = (
-        request::name("gateway", &gateway)?,
-        request::name("nonce", &nonce)?,
-    );
+
+    let process = ProcessIdentity {
+        gateway: request::name("gateway", &gateway)?,
+        nonce: request::name("nonce", &nonce)?,
+    };
     let terms = StreamTerms {
         app: attachment.app.clone(),
         lease: Duration::from_millis(lease_ms.into()).min(*LEASES.end()),
@@ -183,7 +193,9 @@ async fn carry_out(
         attached = propose(peer, epoch, &process, &attachment, &terms).await?;
     }
     if attached.is_none() {
-        options.hold = former.and(Some(OTHERS_RETURN_WITHIN));
+        if former.is_some() {
+            options.hold = Some(OTHERS_RETURN_WITHIN);
+        }
 
         // A late copy has a lower number, and so replaces no session.
         let open = OpenSessionBody {
@@ -194,11 +206,10 @@ async fn carry_out(
             lease_ms,
             attempt: number,
         };
-        let opened =
-            sessions::open_after(&peer.api, former, open, number.saturating_add(1)).await?;
-        let epoch = opened.map_err(sessions::not_opened)?;
+        let epoch = sessions::open_after(&peer.api, former, open, number.saturating_add(1)).await?;
         attached = propose(peer, epoch, &process, &attachment, &terms).await?;
     }
+
     let over = || {
         Error::new(
             ErrorCode::Unavailable,
@@ -218,10 +229,8 @@ async fn carry_out(
     }
 
     let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
-    Ok((
-        AttachedStream::new(peer, place, process, revision, options),
-        answer,
-    ))
+    let attached = AttachedStream::new(peer, place, process, revision, options);
+    Ok((attached, answer))
 }
 
 /// Whether a process can have had this session. A process learns only of attached sessions, so it
@@ -239,7 +248,7 @@ async fn may_be_former(view: &dyn View, epoch: Epoch) -> bool {
 async fn propose(
     peer: &Peer,
     epoch: Epoch,
-    (gateway, nonce): &(Arc<str>, Arc<str>),
+    process: &ProcessIdentity,
     attachment: &Arc<Attachment>,
     terms: &StreamTerms,
 ) -> Result<Option<(StreamPlace, Revision)>, Error> {
@@ -253,17 +262,14 @@ async fn propose(
         .carrier
         .add(id, terms.clone())
         .ok_or_else(|| fenced("attachment: the number is in use"))?;
-    let (gateway, nonce, attachment) = (
-        Arc::clone(gateway),
-        Arc::clone(nonce),
-        Arc::clone(attachment),
-    );
+
     let command = AttachmentCommand::Attach {
         epoch,
-        gateway,
-        nonce,
-        attachment,
+        gateway: Arc::clone(&process.gateway),
+        nonce: Arc::clone(&process.nonce),
+        attachment: Arc::clone(attachment),
     };
+
     match peer.api.ask(DirectoryRequest::Attachment(command)).await? {
         Answer::Changed(Ok(revision)) => Ok(Some((place, revision))),
         Answer::Changed(Err(refused)) => Err(fenced(&refused.why)),

@@ -18,8 +18,8 @@ use switchboard_runtime::net::attempts::AttemptPace;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use answer::{ANSWER_BYTES_MAX, PostError, is_over};
+pub use retry_queues::{BatchLimit, QueueKey, Refusal, RetryPolicy};
 use retry_queues::{EventBatch, RetryQueues};
-pub use retry_queues::{QueueKey, Refusal, RetryPolicy};
 
 /// Interval of progress reports. A new leader repeats what was sent since the last one.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub trait Route: Send + 'static {
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool>;
 
     /// Counts and logs what has happened.
-    fn note(&mut self, news: CourierNews<'_>);
+    fn note(&mut self, event: SenderEvent<'_>);
 }
 
 /// Next item of a source.
@@ -65,7 +65,7 @@ pub enum SourceItem {
 
 /// Fact for metrics and logs.
 #[derive(Debug, Clone, Copy)]
-pub enum CourierNews<'a> {
+pub enum SenderEvent<'a> {
     /// Number of events in the queues.
     Waiting(usize),
     /// The receiver took a request with this number of events.
@@ -79,13 +79,13 @@ pub enum CourierNews<'a> {
 }
 
 /// Completed request or report.
-enum CourierEvent {
+enum Completion {
     Sent(EventBatch, Result<(), PostError>),
     Recorded(Box<WebhookReport>, bool),
 }
 
-/// Courier that delivers changes to one receiver until it is dropped.
-pub struct Courier<R> {
+/// Sender that delivers changes to one receiver until it is dropped.
+pub struct WebhookSender<R> {
     route: R,
     report_every: Duration,
     queues: RetryQueues,
@@ -96,14 +96,14 @@ pub struct Courier<R> {
     /// Progress that the directory has recorded.
     recorded: WebhookReport,
     /// Set once the receiver has answered that it wants no more changes.
-    over: Option<Failing>,
+    gone: Option<Failing>,
     /// Reports that were due since the last recorded one.
     reports_due: u32,
-    /// Number of completed changes at the last call of [`Self::stands_still`].
-    waited: u64,
+    /// Number of completed changes at the last call of [`Self::is_stalled`].
+    completed_before: u64,
 }
 
-impl<R: Route> Courier<R> {
+impl<R: Route> WebhookSender<R> {
     /// Continues where a report ended. `route` gets the place of the first event that is missing.
     pub fn new(
         policy: RetryPolicy,
@@ -119,9 +119,9 @@ impl<R: Route> Courier<R> {
             pace: AttemptPace::default(),
             was_retry: false,
             recorded,
-            over: None,
+            gone: None,
             reports_due: 0,
-            waited: 0,
+            completed_before: 0,
         }
     }
 
@@ -135,43 +135,48 @@ impl<R: Route> Courier<R> {
 
     /// Posts changes until the log has recorded that the receiver wants no more.
     async fn deliver(mut self) {
-        let mut under_way = FuturesUnordered::<BoxFuture<'static, CourierEvent>>::new();
+        let mut in_flight = FuturesUnordered::<BoxFuture<'static, Completion>>::new();
         let mut is_reporting = false;
         let mut report = tokio::time::interval(self.report_every);
         report.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while !is_over(&self.recorded) {
-            let (goes_on, now) = (self.over.is_none(), Instant::now());
-            if goes_on {
-                self.read_on();
+            let is_active = self.gone.is_none();
+            let now = Instant::now();
+            if is_active {
+                self.read_ready();
                 while let Some(batch) = self.next_request(now) {
                     let sent = self.route.send(batch.events.clone());
-                    under_way.push(async move { CourierEvent::Sent(batch, sent.await) }.boxed());
+                    in_flight.push(async move { Completion::Sent(batch, sent.await) }.boxed());
                 }
-                self.route.note(CourierNews::Waiting(self.queues.waiting()));
+                self.route.note(SenderEvent::Waiting(self.queues.waiting()));
             }
+
             let due = self
                 .pace
                 .held_until(now)
                 .or(self.queues.due())
-                .filter(|_| goes_on);
+                .filter(|_| is_active);
             tokio::select! {
-                Some(done) = under_way.next() => match done {
-                    CourierEvent::Sent(batch, result) => self.settle(batch, result),
-                    CourierEvent::Recorded(report, recorded) => {
+                Some(done) = in_flight.next() => match done {
+                    Completion::Sent(batch, result) => self.settle(batch, result),
+                    Completion::Recorded(report, is_recorded) => {
                         is_reporting = false;
-                        self.recorded(*report, recorded);
+                        if is_recorded {
+                            self.confirm(*report);
+                        }
                     }
                 },
-                read = self.route.next(), if goes_on && self.queues.has_room() => self.take(read),
+                read = self.route.next(), if is_active && self.queues.has_room() => self.take(read),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
                 _ = report.tick(), if !is_reporting => {
                     self.queues.make_room(Instant::now(), clock::wall_ms());
-                    if self.stands_still() {
+                    if self.is_stalled() {
                         self.route.rest();
                     }
                     if let Some(recording) = self.report() {
                         is_reporting = true;
-                        under_way.push(recording);
+                        in_flight.push(recording);
                     }
                 }
             }
@@ -184,18 +189,20 @@ impl<R: Route> Courier<R> {
         if self.pace.held_until(now).is_some() {
             return None;
         }
-        let new_first = self.was_retry && self.pace.is_limited(now);
-        let batch = new_first
-            .then(|| self.queues.next_new(now))
-            .flatten()
-            .or_else(|| self.queues.next(now))?;
+
+        let mut batch = None;
+        if self.was_retry && self.pace.is_limited(now) {
+            batch = self.queues.next_new(now);
+        }
+        let batch = batch.or_else(|| self.queues.next(now))?;
+
         self.pace.begin(now);
         self.was_retry = batch.is_retry;
         Some(batch)
     }
 
     /// Reads everything that is ready, so that changes that come together leave together.
-    fn read_on(&mut self) {
+    fn read_ready(&mut self) {
         while self.queues.has_room()
             && let Some(read) = self.route.next().now_or_never()
         {
@@ -215,21 +222,21 @@ impl<R: Route> Courier<R> {
         let now = Instant::now();
         match result {
             Ok(()) => {
-                self.route.note(CourierNews::Taken(batch.events.len()));
+                self.route.note(SenderEvent::Taken(batch.events.len()));
                 self.pace.succeed();
                 self.queues.complete(batch, now);
             }
             Err(PostError::Gone(error)) => {
                 self.route
-                    .note(CourierNews::Refused(batch.events.len(), &error));
-                self.over.get_or_insert(Failing {
+                    .note(SenderEvent::Refused(batch.events.len(), &error));
+                self.gone.get_or_insert(Failing {
                     since_ms: clock::wall_ms(),
                     error,
                 });
             }
             Err(PostError::Refused(refused)) => {
                 self.route
-                    .note(CourierNews::Refused(batch.events.len(), &refused.error));
+                    .note(SenderEvent::Refused(batch.events.len(), &refused.error));
                 self.pace.fail(now);
                 self.queues.refuse(batch, &refused, now, clock::wall_ms());
             }
@@ -237,48 +244,45 @@ impl<R: Route> Courier<R> {
     }
 
     /// Whether the queues are full and no change was completed since the last call.
-    fn stands_still(&mut self) -> bool {
-        let waits = std::mem::replace(&mut self.waited, self.queues.completed());
-        !self.queues.has_room() && waits == self.waited
+    fn is_stalled(&mut self) -> bool {
+        let completed = self.queues.completed();
+        let before = std::mem::replace(&mut self.completed_before, completed);
+        !self.queues.has_room() && completed == before
     }
 
     /// Reports the progress of the receiver, if there is news.
-    fn report(&mut self) -> Option<BoxFuture<'static, CourierEvent>> {
+    fn report(&mut self) -> Option<BoxFuture<'static, Completion>> {
         let (mut report, letters) = self.queues.report(self.route.settled());
-        if let Some(over) = &self.over {
-            report.failing = Some(over.clone());
+        if let Some(gone) = &self.gone {
+            report.failing = Some(gone.clone());
         }
         self.reports_due += 1;
-        let WebhookReport {
-            next,
-            delivered,
-            dead,
-            failing,
-            ..
-        } = &self.recorded;
-        let is_news = (report.delivered, report.dead) != (*delivered, *dead)
-            || report.failing.is_some() != failing.is_some()
-            || report.next.revision >= next.revision + R::PASSED_OVER_MAX
-            || self.over.is_some()
-            || (report.failing != *failing && self.reports_due >= ERROR_AFTER_REPORTS);
+
+        let recorded = &self.recorded;
+        let is_news = report.delivered != recorded.delivered
+            || report.dead != recorded.dead
+            || report.failing.is_some() != recorded.failing.is_some()
+            || report.next.revision >= recorded.next.revision + R::PASSED_OVER_MAX
+            || self.gone.is_some()
+            || (report.failing != recorded.failing && self.reports_due >= ERROR_AFTER_REPORTS);
         if !is_news {
             return None;
         }
+
         let recording = self.route.record(report.clone(), letters);
-        Some(async move { CourierEvent::Recorded(Box::new(report), recording.await) }.boxed())
+        Some(async move { Completion::Recorded(Box::new(report), recording.await) }.boxed())
     }
 
-    fn recorded(&mut self, report: WebhookReport, was: bool) {
-        if !was {
-            return;
-        }
+    /// Continues from a report that the directory has recorded.
+    fn confirm(&mut self, report: WebhookReport) {
         let given_up = report.dead - self.recorded.dead;
         if given_up > 0 {
-            self.route.note(CourierNews::Dead(given_up, &report));
+            self.route.note(SenderEvent::Dead(given_up, &report));
         }
         if is_over(&report) {
-            self.route.note(CourierNews::Gone);
+            self.route.note(SenderEvent::Gone);
         }
+
         self.queues.confirm(&report);
         self.recorded = report;
         self.reports_due = 0;

@@ -8,7 +8,9 @@ use fastrand::Rng;
 use switchboard_directory::{DeadLetter, FeedPlace, WebhookReport};
 use tokio::time::Instant;
 
-use crate::courier::retry_queues::{EventBatch, QueueKey, Refusal, RetryPolicy, RetryQueues};
+use crate::webhook_sender::retry_queues::{
+    EventBatch, QueueKey, Refusal, RetryPolicy, RetryQueues,
+};
 
 const USERS: u64 = 150;
 const CHANGES: u64 = 3000;
@@ -124,7 +126,8 @@ impl World {
 /// letters.
 fn run(seed: u64) -> (usize, usize) {
     let mut world = World::new(seed);
-    let (mut leader, mut written) = (0, 0);
+    let mut leader = 0;
+    let mut written = 0;
     let mut queues = RetryQueues::new(policy(), world.recorded.clone());
     let mut read = queues.start_place().revision;
     let mut under_way: InFlight = Vec::new();
@@ -224,7 +227,8 @@ fn run(seed: u64) -> (usize, usize) {
 fn every_change_arrives_in_order_or_is_given_up_whoever_leads() {
     let fresh = Rng::new().u64(..);
     let (leaders, dead): (Vec<_>, Vec<_>) = (1..60).chain([fresh]).map(run).unzip();
-    let (leaders, dead) = (leaders.iter().sum::<usize>(), dead.iter().sum::<usize>());
+    let leaders = leaders.iter().sum::<usize>();
+    let dead = dead.iter().sum::<usize>();
     assert!(
         leaders > 300 && dead > 300,
         "too little happened: {leaders} leaders, {dead} dead letters"

@@ -3,7 +3,6 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -25,11 +24,12 @@ use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::Peer;
-use super::frames::{self, CLOSE_WITHIN, End, Head, Incoming, Socket};
+use super::frames::{self, CLOSE_WITHIN, CloseReason, Head, Incoming, Socket};
 use super::pushes::Pushes;
 use crate::Error;
 use crate::extract::body_budget;
 use crate::extract::validity::Validity;
+use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::{sessions, sync};
 
 /// Interval between heartbeats.
@@ -58,13 +58,13 @@ struct SyncBody {
 
 /// State of an attachment, as the view of this gateway shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum AttachmentState {
     Current,
     Replaced,
     Ended,
 }
 
-/// Terms of one stream.
+/// Options of one session stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Options {
     /// Whether the process takes arrays of frames.
@@ -80,8 +80,7 @@ pub(super) struct Options {
 pub(super) struct AttachedStream<'a> {
     peer: &'a Peer,
     place: StreamPlace,
-    /// Name and nonce of the process.
-    process: (Arc<str>, Arc<str>),
+    process: ProcessIdentity,
     /// Revision of the attachment.
     revision: Revision,
     options: Options,
@@ -95,7 +94,7 @@ impl<'a> AttachedStream<'a> {
     pub(super) fn new(
         peer: &'a Peer,
         place: StreamPlace,
-        process: (Arc<str>, Arc<str>),
+        process: ProcessIdentity,
         revision: Revision,
         options: Options,
     ) -> Self {
@@ -118,24 +117,43 @@ impl<'a> AttachedStream<'a> {
     /// Serves the stream, and ends the session if its process is gone. The process may need
     /// `permit` to attach again, so it is released with the socket.
     pub(super) async fn serve(self, socket: Socket, permit: impl Send) {
-        let (peer, id @ AttachmentId { epoch, number }) = (self.peer, self.stream().id);
+        let peer = self.peer;
+        let id @ AttachmentId { epoch, number } = self.stream().id;
         let reattach_ms = self.options.reattach_within.map(millis);
-        tracing::info!(gateway = %self.process.0, epoch, attachment = number, reattach_ms, "a session is attached to this gateway");
+        tracing::info!(
+            gateway = %self.process.gateway,
+            epoch,
+            attachment = number,
+            reattach_ms,
+            "a session is attached to this gateway"
+        );
+
         let (mut sink, mut source) = socket.split();
         peer.api.metrics.session_streams.increment(1);
         let end = own_wakes::absorbing(pin!(self.run(&mut sink, &mut source))).await;
         peer.api.metrics.session_streams.decrement(1);
-        tracing::info!(gateway = %self.process.0, epoch, attachment = number, ?end, "a session stream has ended");
-        let (last, revision) = (self.stream().take_unwritten(), self.revision);
-        let patience = match end {
-            End::Lost if self.is_confirmed.load(Ordering::Relaxed) => self.options.reattach_within,
-            End::Unauthorized => Some(Duration::ZERO),
+        tracing::info!(
+            gateway = %self.process.gateway,
+            epoch,
+            attachment = number,
+            ?end,
+            "a session stream has ended"
+        );
+
+        let last = self.stream().take_unwritten();
+        let revision = self.revision;
+        let grace = match end {
+            CloseReason::Lost if self.is_confirmed.load(Ordering::Relaxed) => {
+                self.options.reattach_within
+            }
+            CloseReason::Unauthorized => Some(Duration::ZERO),
             _ => None,
         };
         drop(self);
+
         let mut socket = sink.reunite(source).expect("both halves are of one socket");
         let closing = async {
-            if !matches!(end, End::Lost | End::Unauthorized) {
+            if !matches!(end, CloseReason::Lost | CloseReason::Unauthorized) {
                 let _ = Deadline::after(CLOSE_WITHIN)
                     .limit(frames::write(&mut socket, last))
                     .await;
@@ -144,51 +162,57 @@ impl<'a> AttachedStream<'a> {
             drop(socket);
             drop(permit);
         };
-        tokio::join!(closing, end_session(peer, (id, revision), patience));
+        tokio::join!(closing, end_session(peer, id, revision, grace));
     }
 
     async fn run(
         &self,
         sink: &mut SplitSink<Socket, Message>,
         source: &mut SplitStream<Socket>,
-    ) -> End {
+    ) -> CloseReason {
         let Peer {
             api, caller, stop, ..
         } = self.peer;
         let pushes = Pushes::new(self.peer, self.stream(), &self.process);
+
         // A `select!` would poll all parts for each frame.
         let mut parts = FuturesUnordered::from_iter([
             self.read(source, &pushes).boxed(),
             self.write(sink).boxed(),
-            self.beat(&pushes).boxed(),
+            self.send_heartbeats(&pushes).boxed(),
             self.tick().map(|never| match never {}).boxed(),
             pushes
                 .admit(self.options.hold)
                 .map(|never| match never {})
                 .boxed(),
             pushes.run().map(|never| match never {}).boxed(),
-            stop.cancelled().map(|()| End::Stopping).boxed(),
+            stop.cancelled().map(|()| CloseReason::Stopping).boxed(),
         ]);
 
         let ended = Validity::of(caller)
             .limit(&*api.backend, parts.next())
             .await;
-        ended.map_or(End::Unauthorized, |end| end.expect("the list has parts"))
+        ended.map_or(CloseReason::Unauthorized, |end| {
+            end.expect("the list has parts")
+        })
     }
 
-    async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> End {
+    async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> CloseReason {
         let mut requests = FuturesUnordered::new();
         loop {
             let message = tokio::select! {
                 Some(()) = requests.next() => continue,
                 message = frames::next(source) => message,
             };
+
             let taken = message.and_then(|message| {
                 self.is_confirmed.store(true, Ordering::Relaxed);
-                message.heads()?.try_for_each(|head| {
-                    self.take(&head, &message, pushes)
-                        .map(|it| requests.extend(it))
-                })
+                for head in message.heads()? {
+                    if let Some(request) = self.handle_frame(&head, &message, pushes)? {
+                        requests.push(request);
+                    }
+                }
+                Ok(())
             });
             if let Err(end) = taken {
                 return end;
@@ -197,12 +221,12 @@ impl<'a> AttachedStream<'a> {
     }
 
     /// Handles a frame, and returns the rest of the work for a request.
-    fn take(
+    fn handle_frame(
         &self,
         head: &Head<'_>,
         frame: &Incoming,
         pushes: &Pushes<'_>,
-    ) -> Result<Option<BoxFuture<'_, ()>>, End> {
+    ) -> Result<Option<BoxFuture<'_, ()>>, CloseReason> {
         match &*head.kind {
             "result" => {
                 let body = head
@@ -213,22 +237,22 @@ impl<'a> AttachedStream<'a> {
             }
             "ack" => self.stream().acknowledge(head.seq()?),
             _ if self.stream().is_overrun() => {
-                return Err(End::Violation("the process reads no responses".into()));
+                return Err(CloseReason::Violation(
+                    "the process reads no responses".into(),
+                ));
             }
             "push" => pushes.add(head.id()?, head, frame),
             "sync" => {
-                return Ok(Some(
-                    self.respond(head.id()?, self.sync(head.body(), frame.json.len())),
-                ));
+                let id = head.id()?;
+                let response = self.sync(head.body(), frame.json.len());
+                return Ok(Some(self.respond(id, response)));
             }
             "end" => return Ok(Some(self.respond(head.id()?, self.end(head.body())))),
             kind => {
-                let unknown = Error::bad_request(format!(
-                    "type: an attached stream takes no request {kind:?}"
-                ));
-                head.id()
-                    .into_iter()
-                    .for_each(|id| self.tell(id, Err(unknown.clone())));
+                if let Ok(id) = head.id() {
+                    let why = format!("type: an attached stream takes no request {kind:?}");
+                    self.send_response(id, Err(Error::bad_request(why)));
+                }
             }
         }
         Ok(None)
@@ -239,21 +263,20 @@ impl<'a> AttachedStream<'a> {
         id: u64,
         response: impl Future<Output = Result<Response, Error>> + Send + 's,
     ) -> BoxFuture<'s, ()> {
-        let Ok(place) = self.requests.try_acquire() else {
+        let Ok(permit) = self.requests.try_acquire() else {
             let why = "too many requests are open on this stream; send one `sync` after the other";
-            self.tell(
-                id,
-                Err(Error::new(ErrorCode::RateLimited, why).applied(Applied::No)),
-            );
+            let refused = Error::new(ErrorCode::RateLimited, why).applied(Applied::No);
+            self.send_response(id, Err(refused));
             return Box::pin(std::future::ready(()));
         };
+
         Box::pin(response.map(move |response| {
-            self.tell(id, response);
-            drop(place);
+            self.send_response(id, response);
+            drop(permit);
         }))
     }
 
-    fn tell(&self, id: u64, response: Result<Response, Error>) {
+    fn send_response(&self, id: u64, response: Result<Response, Error>) {
         self.stream()
             .tell(frames::response(&self.peer.api, id, response));
     }
@@ -263,24 +286,26 @@ impl<'a> AttachedStream<'a> {
         let Peer { api, caller, .. } = self.peer;
 
         // The operations exist twice: as values, and encoded for the leader.
-        let room = (bytes > SYNC_FREE_BYTES)
-            .then(|| body_budget::take_for_lists(api, &caller.tenant, 2 * bytes));
-        let _room = room.transpose()?;
+        let _room = if bytes > SYNC_FREE_BYTES {
+            Some(body_budget::take_for_lists(api, &caller.tenant, 2 * bytes)?)
+        } else {
+            None
+        };
 
         let ops = sync::parse(api, ops, &pending)?.in_app(&caller.tenant);
-        if standing(self.peer, self.stream().id, self.revision) == Standing::Replaced {
-            return Err(
-                Error::new(ErrorCode::Fenced, "the session has a later attachment")
-                    .applied(Applied::No),
-            );
+        if attachment_state(self.peer, self.stream().id, self.revision) == AttachmentState::Replaced
+        {
+            let why = "the session has a later attachment";
+            return Err(Error::new(ErrorCode::Fenced, why).applied(Applied::No));
         }
+
         let over = || {
             Error::new(
                 ErrorCode::Gone,
                 "the session is over: stop serving, and attach on a new stream",
             )
         };
-        sync::hold(api, self.stream().id.epoch, (ops, seq), &pending)
+        sync::renew_and_apply(api, self.stream().id.epoch, ops, seq, &pending)
             .await?
             .ok_or_else(over)
     }
@@ -289,13 +314,14 @@ impl<'a> AttachedStream<'a> {
         sessions::end_session(&self.peer.api, self.stream().id.epoch, body?.fenced).await
     }
 
-    async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> End {
+    async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> CloseReason {
         loop {
             self.stream().queued().await;
             let unwritten = self.stream().take_unwritten();
-            let written = match self.options.arrays {
-                true => frames::write(sink, frames::in_arrays(unwritten)).await,
-                false => frames::write(sink, unwritten).await,
+            let written = if self.options.arrays {
+                frames::write(sink, frames::in_arrays(unwritten)).await
+            } else {
+                frames::write(sink, unwritten).await
             };
             if let Err(end) = written {
                 return end;
@@ -308,15 +334,17 @@ impl<'a> AttachedStream<'a> {
             self.stream().busy().await;
             sleep(TICK).await;
             if self.stream().tick() {
-                let (gateway, epoch) = (&self.process.0, self.stream().id.epoch);
+                let gateway = &self.process.gateway;
+                let epoch = self.stream().id.epoch;
                 tracing::warn!(%gateway, epoch, "the process of a session stream is stalled; pushes to it fail");
             }
         }
     }
 
     /// Sends heartbeats and `move`, until the stream is neither current nor in use.
-    async fn beat(&self, pushes: &Pushes<'_>) -> End {
-        let (mut draining, mut was_draining) = (self.peer.carrier.is_draining.clone(), false);
+    async fn send_heartbeats(&self, pushes: &Pushes<'_>) -> CloseReason {
+        let mut draining = self.peer.carrier.is_draining.clone();
+        let mut was_draining = false;
         loop {
             let is_draining = *draining.borrow_and_update();
             if is_draining && !was_draining {
@@ -325,13 +353,15 @@ impl<'a> AttachedStream<'a> {
             was_draining = is_draining;
             self.peer.carrier.spread(self.peer.api.backend.view());
 
-            if standing(self.peer, self.stream().id, self.revision) != Standing::Current
+            if attachment_state(self.peer, self.stream().id, self.revision)
+                != AttachmentState::Current
                 && pushes.is_idle()
                 && self.requests.available_permits() == REQUESTS_MAX
                 && self.stream().close_if_idle()
             {
-                return End::Detached;
+                return CloseReason::Detached;
             }
+
             tokio::select! {
                 // A gateway that stops waits for its streams.
                 () = sleep(if is_draining { TICK } else { HEARTBEAT }) => {
@@ -344,35 +374,31 @@ impl<'a> AttachedStream<'a> {
 }
 
 /// State of an attachment that was made at `revision`.
-fn standing(peer: &Peer, id: AttachmentId, revision: Revision) -> Standing {
+fn attachment_state(peer: &Peer, id: AttachmentId, revision: Revision) -> AttachmentState {
     let at = peer.api.backend.view().session(id.epoch);
-    match at.value {
-        _ if at.revision < revision => Standing::Current,
-        None => Standing::Ended,
-        Some(session)
-            if session
-                .attachment
-                .as_ref()
-                .is_some_and(|of| of.number > id.number) =>
-        {
-            Standing::Replaced
-        }
-        Some(_) => Standing::Current,
+    if at.revision < revision {
+        // The view does not show the attachment yet.
+        return AttachmentState::Current;
+    }
+    let Some(session) = at.value else {
+        return AttachmentState::Ended;
+    };
+
+    match &session.attachment {
+        Some(latest) if latest.number > id.number => AttachmentState::Replaced,
+        _ => AttachmentState::Current,
     }
 }
 
-/// Ends the session of a closed stream, unless its process attaches again within `patience`.
-/// The lease decides without a patience, without a majority, and if this gateway stops first.
-async fn end_session(
-    peer: &Peer,
-    (id, revision): (AttachmentId, Revision),
-    patience: Option<Duration>,
-) {
-    let Some(patience) = patience else { return };
-    let waited = peer.stop.run_until_cancelled(sleep(patience)).await;
-    if waited.is_none() || standing(peer, id, revision) != Standing::Current {
+/// Ends the session of a closed stream, unless its process attaches again within `grace`. The
+/// lease decides without a grace period, without a majority, and if this gateway stops first.
+async fn end_session(peer: &Peer, id: AttachmentId, revision: Revision, grace: Option<Duration>) {
+    let Some(grace) = grace else { return };
+    let waited = peer.stop.run_until_cancelled(sleep(grace)).await;
+    if waited.is_none() || attachment_state(peer, id, revision) != AttachmentState::Current {
         return;
     }
+
     let lose = peer
         .api
         .ask(DirectoryRequest::Attachment(AttachmentCommand::Lose(id)));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use switchboard_directory::{FeedPlace, WebhookReport};
 use tokio::time::Instant;
 
-use crate::courier::retry_queues::{
+use crate::webhook_sender::retry_queues::{
     BLOCKING_REFUSALS_MAX, EventBatch, Refusal, RetryPolicy, RetryQueues,
 };
 
@@ -55,10 +55,8 @@ fn sent(queues: &mut RetryQueues, now: Instant) -> Vec<EventBatch> {
 
 #[test]
 fn a_refused_user_is_tried_again_with_growing_pauses_and_nobody_waits_for_it() {
-    let (mut queues, began) = (
-        RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()),
-        Instant::now(),
-    );
+    let mut queues = RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default());
+    let began = Instant::now();
     for (revision, user) in (1..).zip(["a", "b", "a", "-"]) {
         push(&mut queues, revision, user);
     }
@@ -69,9 +67,9 @@ fn a_refused_user_is_tried_again_with_growing_pauses_and_nobody_waits_for_it() {
     );
     let of_a = first.remove(0);
     queues.refuse(of_a, &refused("no", 0), began, 7);
-    first
-        .into_iter()
-        .for_each(|batch| queues.complete(batch, began));
+    for batch in first {
+        queues.complete(batch, began);
+    }
     push(&mut queues, 5, "a");
     push(&mut queues, 6, "b");
     let of_b = queues.next(began).unwrap();
@@ -126,7 +124,8 @@ fn a_refused_user_is_tried_again_with_growing_pauses_and_nobody_waits_for_it() {
 
 #[test]
 fn what_is_refused_for_too_long_is_given_up_and_what_follows_has_its_time() {
-    let (mut queues, began) = (queues(), Instant::now());
+    let mut queues = queues();
+    let began = Instant::now();
     push(&mut queues, 1, "a");
     let batch = queues.next(began).unwrap();
     push(&mut queues, 2, "a");
@@ -177,7 +176,8 @@ fn what_is_refused_for_too_long_is_given_up_and_what_follows_has_its_time() {
 
 #[test]
 fn a_receiver_that_asks_for_silence_is_sent_nothing_until_then() {
-    let (mut queues, now) = (queues(), Instant::now());
+    let mut queues = queues();
+    let now = Instant::now();
     push(&mut queues, 1, "a");
     let batch = queues.next(now).unwrap();
     queues.refuse(batch, &refused("busy", 30), now, 7);
@@ -192,7 +192,8 @@ fn a_receiver_that_asks_for_silence_is_sent_nothing_until_then() {
 
 #[test]
 fn many_users_share_requests_and_are_tried_alone_when_one_is_refused() {
-    let (mut queues, now) = (queues(), Instant::now());
+    let mut queues = queues();
+    let now = Instant::now();
     for revision in 1..=3000 {
         push(&mut queues, revision, &format!("u{revision}-"));
     }
@@ -208,9 +209,9 @@ fn many_users_share_requests_and_are_tried_alone_when_one_is_refused() {
         "others are not held up: {}",
         fresh.len()
     );
-    fresh
-        .into_iter()
-        .for_each(|batch| queues.complete(batch, now));
+    for batch in fresh {
+        queues.complete(batch, now);
+    }
     let later = now + Duration::from_secs(2);
     let retries = sent(&mut queues, later);
     assert_eq!(
@@ -225,7 +226,8 @@ fn many_users_share_requests_and_are_tried_alone_when_one_is_refused() {
 
 #[test]
 fn a_request_has_its_limits() {
-    let (mut queues, now) = (queues(), Instant::now());
+    let mut queues = queues();
+    let now = Instant::now();
     for revision in 1..=3 {
         queues.push(None, place(revision), Bytes::from(vec![b'x'; 100 << 10]));
     }
@@ -246,10 +248,8 @@ fn what_is_refused_gives_way_where_there_is_no_room_and_others_are_taken() {
         longest: Duration::from_secs(16),
         ..RetryPolicy::new(HOUR)
     };
-    let (mut queues, mut now) = (
-        RetryQueues::new(policy, WebhookReport::default()),
-        Instant::now(),
-    );
+    let mut queues = RetryQueues::new(policy, WebhookReport::default());
+    let mut now = Instant::now();
     let mut revision = 0;
     let mut fill = |queues: &mut RetryQueues| {
         while queues.has_room() {
@@ -274,7 +274,8 @@ fn what_is_refused_gives_way_where_there_is_no_room_and_others_are_taken() {
             .iter()
             .any(|event| event.last().unwrap() % 2 == 0)
     };
-    let (mut delivered, mut gave_way) = (0, 0);
+    let mut delivered = 0;
+    let mut gave_way = 0;
     for _ in 0..100 {
         now += Duration::from_secs(1);
         while let Some(batch) = queues.next(now) {
@@ -302,10 +303,8 @@ fn what_is_refused_gives_way_where_there_is_no_room_and_others_are_taken() {
 
 #[test]
 fn a_receiver_that_is_back_after_days_gets_what_waits_as_soon_as_it_takes_anything() {
-    let (mut queues, mut now) = (
-        RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()),
-        Instant::now(),
-    );
+    let mut queues = RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default());
+    let mut now = Instant::now();
     let began = now;
     for (revision, user) in (1..).zip(["a", "b", "c"]) {
         push(&mut queues, revision, user);
@@ -326,11 +325,11 @@ fn a_receiver_that_is_back_after_days_gets_what_waits_as_soon_as_it_takes_anythi
 
 #[test]
 fn what_is_refused_for_good_keeps_others_from_being_read_for_an_hour_at_most() {
-    let (mut queues, mut now) = (
-        RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()),
-        Instant::now(),
-    );
-    let (began, mut revision, mut delivered) = (now, 0, 0);
+    let mut queues = RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default());
+    let mut now = Instant::now();
+    let began = now;
+    let mut revision = 0;
+    let mut delivered = 0;
     // Changes come so fast that refused ones fill the queues before it is clear which are refused
     // for good.
     while delivered < 2500 {

@@ -67,7 +67,9 @@ impl Path {
         let Some(end) = address_of(end) else {
             return false;
         };
-        let [peer, listener] = [peer, listener].map(canonical);
+        let peer = canonical(peer);
+        let listener = canonical(listener);
+
         // No other process of this host can have the port of a listener on all addresses.
         let is_local_listener = listener.ip().is_unspecified()
             && listener.port() == end.port()

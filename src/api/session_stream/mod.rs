@@ -66,6 +66,7 @@ async fn upgrade(
             "this route takes only a WebSocket handshake: {error}"
         ))
     })?;
+
     let unavailable = |why: &str| Error::new(ErrorCode::Unavailable, why);
     let Some(carrier) = api.backend.carrier().cloned() else {
         return Err(unavailable(
@@ -75,12 +76,13 @@ async fn upgrade(
     if *carrier.is_draining.borrow() {
         return Err(unavailable("this gateway is draining; use another one"));
     }
-    let permit =
-        api.watches.try_take(caller.tenant.app(), 1).filter(|_| api.limits.has_headroom()).ok_or_else(|| {
-            let why = "this gateway has as many watches and session streams as --watches-max and its limit of open \
-                   files allow; use another one";
-            Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
-        })?;
+
+    let permit = api.watches.try_take(caller.tenant.app(), 1);
+    let Some(permit) = permit.filter(|_| api.limits.has_headroom()) else {
+        let why = "this gateway has as many watches and session streams as --watches-max and its \
+                   limit of open files allow; use another one";
+        return Err(Error::new(ErrorCode::RateLimited, why).with_limit("watches_max"));
+    };
 
     let tasks = Arc::clone(&carrier.tasks);
     let peer = Peer {
@@ -108,7 +110,7 @@ async fn serve(upgraded: OnUpgrade, peer: &Peer, permit: impl Send) {
             Box::pin(attach::attach(&mut socket, peer)),
         )
         .await;
-    match attached.unwrap_or(Err(frames::End::Unauthorized)) {
+    match attached.unwrap_or(Err(frames::CloseReason::Unauthorized)) {
         Ok(attached) => attached.serve(socket, permit).await,
         Err(end) => frames::close(&mut socket, &end).await,
     }

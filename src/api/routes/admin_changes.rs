@@ -1,0 +1,44 @@
+//! Steps after the leader has answered a change of keys, apps, message rules or members.
+
+use std::time::Duration;
+
+use switchboard_directory::Revision;
+use switchboard_push::view::VIEW_AGE_MAX;
+use switchboard_wire::http::{Applied, ErrorCode};
+use switchboard_wire::peer::{ChangeRefusal, ChangeRefused};
+
+use crate::{Api, Error};
+
+/// Maximum wait for this process to apply a change.
+const APPLIED_WITHIN: Duration = Duration::from_millis(500);
+
+/// Waits until this process has applied a change. So a caller can use a new key, and a revoked one
+/// is refused, as soon as this process has answered.
+pub(super) async fn until_applied(api: &Api, revision: Revision) {
+    // The change is committed, so a timeout is no error.
+    let _ = api.backend.view().reach(revision, APPLIED_WITHIN).await;
+}
+
+/// Waits until this process shows a change. A push uses a view of at most [`VIEW_AGE_MAX`], so
+/// every push after the answer obeys the change.
+pub(super) async fn until_in_force(api: &Api, revision: Revision) {
+    tokio::join!(
+        until_applied(api, revision),
+        tokio::time::sleep(VIEW_AGE_MAX)
+    );
+}
+
+/// Error for a refused change.
+pub(super) fn refused(refused: ChangeRefused) -> Error {
+    let code = match refused.kind {
+        ChangeRefusal::NoMember => ErrorCode::NotFound,
+        _ => ErrorCode::Conflict,
+    };
+    let is_temporary = !matches!(
+        refused.kind,
+        ChangeRefusal::NoMember | ChangeRefusal::Conflict
+    );
+    Error::new(code, refused.why)
+        .temporary(is_temporary)
+        .applied(Applied::No)
+}
