@@ -12,7 +12,7 @@ use crate::metrics::GatewayMetrics;
 use crate::replica::Replica;
 use crate::settings::Settings;
 use crate::tokens::Verifier;
-use crate::upstream::{Admission, AdmissionError};
+use crate::upstream::{AdmissionError, AuthService};
 
 /// Tokens contain their time of issue in whole seconds. A token from the second of the revocation
 /// counts as newer.
@@ -30,7 +30,7 @@ pub(crate) struct Authenticator {
     /// Checks the tokens of clients. `None`: the gateway accepts any user that a client names.
     pub(crate) tokens: Option<Verifier>,
     /// Authorization service, which replaces tokens.
-    pub(crate) admission: Option<Admission>,
+    pub(crate) auth_service: Option<AuthService>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) metrics: GatewayMetrics,
 }
@@ -42,9 +42,10 @@ impl Authenticator {
             .tokens
             .clone()
             .map(|tokens| Verifier::new(tokens, &process));
+
         Self {
             tokens,
-            admission: Admission::new(&settings.upstream, &settings.id, &metrics),
+            auth_service: AuthService::new(&settings.upstream, &settings.id, &metrics),
             replica,
             metrics,
         }
@@ -63,13 +64,14 @@ impl Authenticator {
         &self,
         named: Option<&str>,
     ) -> Result<Option<Arc<App>>, AdmissionError> {
-        if named.is_some_and(|id| {
-            is_app_id(id) && self.replica.directory().apps().current().get(id).is_none()
-        }) {
+        // An app that the replica lacks may have been created a moment ago.
+        let is_missing = |id: &str| self.replica.directory().apps().current().get(id).is_none();
+        if named.is_some_and(|id| is_app_id(id) && is_missing(id)) {
             let unknown =
-                |_| AdmissionError::for_now("app", "the app can't be looked up now; try again");
+                |_| AdmissionError::temporary("app", "the app can't be looked up now; try again");
             self.replica.linearize().await.map_err(unknown)?;
         }
+
         self.known_app(named)
     }
 
@@ -81,8 +83,10 @@ impl Authenticator {
         let Some(id) = named.filter(|id| *id != DEFAULT_APP) else {
             return Ok(None);
         };
+
         let replica = self.replica.directory().apps();
-        let (apps, is_in_use) = (replica.current(), replica.is_in_use());
+        let apps = replica.current();
+        let is_in_use = replica.is_in_use();
         match apps.get(id) {
             Some(app) if app.settings.enabled => Ok(Some(Arc::clone(app))),
             Some(_) => Err(AdmissionError::of_app(format!("the app {id} is disabled"))),

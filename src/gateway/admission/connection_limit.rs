@@ -62,7 +62,7 @@ impl ConnectionLimit {
     }
 
     /// Waits until all sockets are closed.
-    pub(crate) async fn all_left(&self) {
+    pub(crate) async fn all_closed(&self) {
         // `self` owns the sender, so the wait can't fail.
         let _ = self.taken.subscribe().wait_for(|taken| *taken == 0).await;
     }
@@ -77,11 +77,16 @@ impl ConnectionLimit {
         let has_file = self.files.as_deref().is_none_or(FileShare::has_headroom);
         self.taken.send_if_modified(|taken| {
             if has_file && *taken < self.taken_max {
-                exceeded = (!self.by_address.add(address)).then_some(ExceededLimit::Address);
-                *taken += usize::from(exceeded.is_none());
+                if self.by_address.add(address) {
+                    exceeded = None;
+                    *taken += 1;
+                } else {
+                    exceeded = Some(ExceededLimit::Address);
+                }
             }
             exceeded.is_none()
         });
+
         let address = match exceeded {
             None => Some(address),
             Some(ExceededLimit::Gateway) if self.add_refusal() => None,
@@ -116,6 +121,7 @@ impl Drop for ConnectionPermit {
             self.limit.refusals.fetch_sub(1, Ordering::Relaxed);
             return;
         };
+
         // Both limits have room again at the same moment.
         self.limit.taken.send_modify(|taken| {
             self.limit.by_address.remove(address);

@@ -34,6 +34,7 @@ pub(crate) fn handshake_key(headers: &HeaderMap) -> Result<HeaderValue, Refusal>
             .flat_map(|value| value.split(','))
             .any(|part| part.trim().eq_ignore_ascii_case(token))
     };
+
     if !has(header::CONNECTION, "upgrade") || !has(header::UPGRADE, "websocket") {
         let why = "this is a WebSocket endpoint; the request has no upgrade headers";
         return Err(Refusal::new(
@@ -43,6 +44,7 @@ pub(crate) fn handshake_key(headers: &HeaderMap) -> Result<HeaderValue, Refusal>
             "bad_request",
         ));
     }
+
     if headers
         .get(header::SEC_WEBSOCKET_VERSION)
         .is_none_or(|version| version != "13")
@@ -55,6 +57,7 @@ pub(crate) fn handshake_key(headers: &HeaderMap) -> Result<HeaderValue, Refusal>
             "bad_request",
         ));
     }
+
     // 16 bytes in base64.
     headers
         .get(header::SEC_WEBSOCKET_KEY)
@@ -85,17 +88,23 @@ pub(crate) fn protocols(headers: &HeaderMap) -> Vec<&str> {
 }
 
 /// Builds the 101 response, which may select a subprotocol.
-pub(crate) fn switching(key: &HeaderValue, subprotocol: Option<&'static str>) -> Response<Body> {
+pub(crate) fn switching_protocols(
+    key: &HeaderValue,
+    subprotocol: Option<&'static str>,
+) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+
     let accept = derive_accept_key(key.as_bytes());
     headers.insert(
         header::SEC_WEBSOCKET_ACCEPT,
         accept.parse().expect("base64 is a header value"),
     );
+
     if let Some(subprotocol) = subprotocol {
         headers.insert(
             header::SEC_WEBSOCKET_PROTOCOL,

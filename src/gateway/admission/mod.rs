@@ -33,7 +33,7 @@ use refusal::Refusal;
 
 /// Checks that come before the credentials of a client.
 #[derive(Debug)]
-pub(crate) struct Entrance {
+pub(crate) struct Admission {
     settings: Arc<Settings>,
     metrics: GatewayMetrics,
     table: Arc<ConnectionTable>,
@@ -48,21 +48,21 @@ pub(crate) struct Entrance {
     shared_address: LogThrottle,
 }
 
-impl Entrance {
-    pub(crate) fn new(
-        PeerContext {
+impl Admission {
+    pub(crate) fn new(context: &PeerContext) -> Self {
+        let PeerContext {
             settings,
-            common,
+            connection_context,
             table,
             lease,
             replica,
             ..
-        }: &PeerContext,
-    ) -> Self {
+        } = context;
         let clients = &settings.clients;
+
         Self {
             settings: Arc::clone(settings),
-            metrics: common.metrics.clone(),
+            metrics: connection_context.metrics.clone(),
             table: Arc::clone(table),
             lease: Arc::clone(lease),
             readiness: Readiness::new(settings, table, lease, replica),
@@ -87,6 +87,7 @@ impl Entrance {
         let Ok(_place) = self.lease_waiters.try_acquire() else {
             return;
         };
+
         let held = async {
             tokio::select! {
                 () = self.lease.held() => {}
@@ -110,6 +111,7 @@ impl Entrance {
         if origins::is_allowed(self.settings.origins.as_deref(), headers) {
             return Ok(());
         }
+
         self.metrics.auth_failed("origin");
         if self.refused_origins.is_due() {
             let origin = headers
@@ -120,6 +122,7 @@ impl Entrance {
                 "a web page is refused, because its origin is not allowed"
             );
         }
+
         let why = "web pages of this origin may not connect to this gateway";
         Err(Refusal::new(
             StatusCode::FORBIDDEN,
@@ -135,6 +138,7 @@ impl Entrance {
         if !origins::is_hidden(headers) {
             return self.check_origin(headers);
         }
+
         self.metrics.auth_failed("origin");
         let why =
             "a page of another origin connects with EventSource or fetch, which name its origin";
@@ -155,6 +159,7 @@ impl Entrance {
         let others = || self.redirects.urls(&[]);
         let refuse = |why: NotReady| Refusal::unavailable(&why.to_string()).alternatives(others());
         self.readiness.takes_clients().map_err(refuse)?;
+
         self.connection_limit
             .take(address)
             .map_err(|exceeded| match exceeded {
@@ -187,6 +192,7 @@ impl Entrance {
             }
             why = format!("{why}; {unheard}");
         }
+
         Refusal::new(
             StatusCode::TOO_MANY_REQUESTS,
             ErrorCode::RateLimited,
@@ -216,15 +222,15 @@ impl Entrance {
 
     /// Closes all open connections.
     pub(crate) fn close_rest(&self, code: CloseCode) {
-        let (jitter, urls) = self.redirects.planned();
+        let plan = self.redirects.reconnect_plan();
         self.table
-            .close_all(|| self.redirects.close_reason(code, jitter, &urls));
+            .close_all(|| self.redirects.close_reason(code, plan.jitter, &plan.urls));
     }
 
     /// Close reason with a random delay for the reconnect and, if there are other gateways, a
     /// redirect.
     pub(crate) fn close_reason(&self, code: CloseCode) -> CloseReason {
-        let (jitter, urls) = self.redirects.planned();
-        self.redirects.close_reason(code, jitter, &urls)
+        let plan = self.redirects.reconnect_plan();
+        self.redirects.close_reason(code, plan.jitter, &plan.urls)
     }
 }

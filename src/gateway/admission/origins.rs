@@ -7,6 +7,7 @@ use switchboard_api::pattern::Pattern;
 /// origin.
 pub(super) fn is_allowed(origins: Option<&[Pattern]>, headers: &HeaderMap) -> bool {
     let Some(origins) = origins else { return true };
+
     headers.get_all(header::ORIGIN).iter().all(|origin| {
         let origin = origin.to_str().unwrap_or_default().to_ascii_lowercase();
         let with_port = default_port(&origin).map(|port| format!("{origin}:{port}"));
@@ -32,6 +33,7 @@ fn default_port(origin: &str) -> Option<u16> {
         .rsplit(']')
         .next()
         .is_some_and(|rest| rest.contains(':'));
+
     match scheme {
         _ if has_port || host.is_empty() => None,
         "https" => Some(443),

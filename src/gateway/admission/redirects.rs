@@ -15,6 +15,14 @@ use crate::connection::close_reason::CloseReason;
 use crate::replica::Replica;
 use crate::settings::Settings;
 
+/// Times and places for the reconnects of closed clients.
+pub(super) struct ReconnectPlan {
+    /// Maximum delay of a reconnect.
+    pub(super) jitter: Duration,
+    /// URLs of other gateways.
+    pub(super) urls: Vec<Arc<str>>,
+}
+
 /// Close reasons with a time and a gateway for the reconnect.
 #[derive(Debug)]
 pub(crate) struct Redirects {
@@ -28,10 +36,9 @@ pub(crate) struct Redirects {
 
 impl Redirects {
     pub(super) fn new(settings: &Arc<Settings>, replica: &Arc<Replica>) -> Self {
-        let (settings, replica) = (Arc::clone(settings), Arc::clone(replica));
         Self {
-            settings,
-            replica,
+            settings: Arc::clone(settings),
+            replica: Arc::clone(replica),
             plan: ArcSwapOption::empty(),
             turn: AtomicUsize::new(0),
         }
@@ -53,11 +60,9 @@ impl Redirects {
     /// URLs of gateways that accept clients: of those named, or of all others if there are no
     /// names.
     pub(crate) fn urls(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
-        let others = self.others();
-        let meant = others
+        self.others()
             .iter()
-            .filter(|session| names.is_empty() || names.contains(&session.gateway));
-        meant
+            .filter(|session| names.is_empty() || names.contains(&session.gateway))
             .filter_map(|session| web_socket_url(session))
             .cloned()
             .collect()
@@ -87,27 +92,27 @@ impl Redirects {
         jitter: Duration,
         urls: &[Arc<str>],
     ) -> CloseReason {
-        let jitter = millis(jitter);
         let turn = self
             .turn
             .fetch_add(1, Ordering::Relaxed)
             .checked_rem(urls.len());
-        let close_reason =
-            CloseReason::from(code).after(Duration::from_millis(random::below(jitter)));
-        close_reason.to(turn.map(|turn| Arc::clone(&urls[turn])))
+        let delay = Duration::from_millis(random::below(millis(jitter)));
+        let url = turn.map(|turn| Arc::clone(&urls[turn]));
+
+        CloseReason::from(code).after(delay).with_redirect(url)
     }
 
-    /// Returns the maximum delay of reconnects, and the URLs of other gateways.
-    pub(super) fn planned(&self) -> (Duration, Vec<Arc<str>>) {
+    /// Reconnects as the drain plan has them, or else the settings.
+    pub(super) fn reconnect_plan(&self) -> ReconnectPlan {
         let plan = self.plan.load();
         let jitter = plan
             .as_ref()
             .map(|plan| Duration::from_millis(plan.jitter_ms));
-        let urls = self.urls(plan.as_ref().map_or(&[], |plan| &plan.redirect_to));
-        (
-            jitter.unwrap_or(self.settings.clients.reconnect_jitter),
-            urls,
-        )
+
+        ReconnectPlan {
+            jitter: jitter.unwrap_or(self.settings.clients.reconnect_jitter),
+            urls: self.urls(plan.as_ref().map_or(&[], |plan| &plan.redirect_to)),
+        }
     }
 }
 

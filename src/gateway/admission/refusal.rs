@@ -111,6 +111,7 @@ impl Refusal {
             number,
             ..
         } = self;
+
         let error = ErrorDetail {
             code,
             message,
@@ -126,8 +127,10 @@ impl Refusal {
             error,
             more: urls.into_iter().chain(number).collect(),
         });
+
         let mut response = Response::new(Body::from(body.expect("an error has a JSON form")));
         *response.status_mut() = status;
+
         let headers = response.headers_mut();
         headers.insert(
             header::CONTENT_TYPE,
@@ -147,6 +150,7 @@ impl Refusal {
                 HeaderValue::from_static("13"),
             );
         }
+
         response
     }
 }

@@ -5,17 +5,17 @@
 //! - `ordered_queue`: waiting posts, in order for each connection
 //! - `sends` and `verdict`: messages of clients, and the responses to them
 //! - `notices`: posts about clients that connect and disconnect
-//! - `admission`: the authorization service, which replaces tokens
+//! - `auth_service`: the authorization service, which replaces tokens
 //!
-//! Client sockets only add posts to the queue and never wait. A few workers send them, and each
-//! response enters the outbox of its client like any other message. So a slow upstream service
-//! delays nothing but its own responses.
+//! Client sockets only add posts to the queue and never wait. A few tasks, the *workers* of the
+//! queue, send them, and each response enters the outbox of its client like any other message. So a
+//! slow upstream service delays nothing but its own responses.
 //!
 //! Invariant: a message from an exclusive connection is posted only while that connection may be
 //! served. The gateway checks this before each step of a request. If the connection loses its
 //! ownership, its waiting messages are never posted.
 
-mod admission;
+mod auth_service;
 mod notices;
 mod ordered_queue;
 mod sends;
@@ -39,9 +39,9 @@ use crate::connection::outbox::ConnectionGrant;
 use crate::metrics::GatewayMetrics;
 use crate::replica::Replica;
 use crate::settings::{Settings, UpstreamEvent, UpstreamSettings};
-pub(super) use admission::{
-    Admission, AdmissionError, AdmissionErrorKind, ClientClaims, Decision, RequestAttributes,
-    granted,
+pub(super) use auth_service::{
+    AdmissionError, AdmissionErrorKind, AuthService, ClientClaims, Decision, InvalidResponse,
+    RequestAttributes, granted,
 };
 use notices::Notice;
 pub(super) use notices::{announced, disconnected};
@@ -122,21 +122,22 @@ impl Upstream {
     fn body<'a>(
         &'a self,
         handle: &'a Handle,
-        bound: ConnectionGrant,
+        grant: ConnectionGrant,
         kind: UpstreamKind,
     ) -> UpstreamBody<'a> {
         let connection = ConnectionId {
-            epoch: bound.epoch,
+            epoch: grant.epoch,
             serial: handle.serial(),
         }
         .to_string();
         let device = Some(&*handle.client.device).filter(|device| !device.is_empty());
+
         UpstreamBody::new(
             kind,
             scope::bare(&handle.client.user),
             device,
             connection,
-            bound.granted,
+            grant.granted,
             &self.gateway,
         )
     }
@@ -169,6 +170,7 @@ fn send_posts(upstream: Arc<Upstream>) -> BoxFuture<'static, ()> {
         loop {
             let next = upstream.queue().next();
             let Some((serial, post)) = next else { return };
+
             let retry = match post {
                 PendingPost::Message(message) => {
                     sends::post(&upstream, message).await;
@@ -176,6 +178,7 @@ fn send_posts(upstream: Arc<Upstream>) -> BoxFuture<'static, ()> {
                 }
                 PendingPost::Notice(notice) => notices::post(&upstream, notice).await,
             };
+
             match retry {
                 None => upstream.queue().complete(serial),
                 Some((notice, pause)) => {

@@ -48,7 +48,8 @@ pub(crate) fn announced(upstream: Option<&Arc<Upstream>>, handle: &Handle, forme
     else {
         return;
     };
-    let Some(bound) = handle.grant() else { return };
+    let Some(grant) = handle.grant() else { return };
+
     let kind = if former.is_some() {
         UpstreamKind::Rebound
     } else {
@@ -66,9 +67,9 @@ pub(crate) fn announced(upstream: Option<&Arc<Upstream>>, handle: &Handle, forme
         remote: handle.client.remote.as_deref().filter(|_| former.is_none()),
         // The metadata came from JSON, so this succeeds.
         meta: meta.and_then(|meta| serde_json::from_str::<&RawValue>(meta).ok()),
-        ..upstream.body(handle, bound, kind)
+        ..upstream.body(handle, grant, kind)
     };
-    tell(upstream, handle, body);
+    enqueue_notice(upstream, handle, body);
 }
 
 /// Notifies the service that the socket of a client has stopped, with the reason and the close
@@ -83,28 +84,28 @@ pub(crate) fn disconnected(
     else {
         return;
     };
-    let Some(bound) = handle.grant().filter(|_| handle.is_welcomed()) else {
+    let Some(grant) = handle.grant().filter(|_| handle.is_welcomed()) else {
         return;
     };
+
     let body = UpstreamBody {
         reason: Some(reason),
         code: Some(code()),
-        ..upstream.body(handle, bound, UpstreamKind::Disconnect)
+        ..upstream.body(handle, grant, UpstreamKind::Disconnect)
     };
-    tell(upstream, handle, body);
+    enqueue_notice(upstream, handle, body);
 }
 
-fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
+fn enqueue_notice(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
     let body = UpstreamBody {
         at: Some(clock::rfc3339(clock::wall_ms())),
         ..body
     };
-    let (post, connection, kind) = (
-        PostContext::new(handle.trace.as_deref()),
-        body.connection.clone(),
-        body.kind,
-    );
+    let post = PostContext::new(handle.trace.as_deref());
+    let connection = body.connection.clone();
+    let kind = body.kind;
     let body = json(&InApp::new(scope::app_of(&handle.client.user), body));
+
     let notice = Notice {
         post,
         connection,
@@ -113,14 +114,9 @@ fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
         happened: Instant::now(),
         attempts: 0,
     };
-    if enqueue(
-        upstream,
-        handle.serial(),
-        PendingPost::Notice(notice),
-        PostKind::Notice,
-    )
-    .is_err()
-    {
+
+    let post = PendingPost::Notice(notice);
+    if enqueue(upstream, handle.serial(), post, PostKind::Notice).is_err() {
         upstream
             .metrics
             .upstream_asked(kind.word(), "dropped", None);
@@ -131,6 +127,7 @@ fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
 pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice, Duration)> {
     let began = Instant::now();
     let answered = attempt(upstream, &notice).await;
+
     let pause = random::jittered(FIRST_PAUSE * 2_u32.saturating_pow(notice.attempts), 0.5);
     let result = match &answered {
         Some(Ok(answer)) if answer.status.is_success() => "ok",
@@ -138,7 +135,9 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
         _ if notice.happened.elapsed() + pause < REPEAT_FOR => "repeated",
         _ => "dropped",
     };
-    let (kind, connection) = (notice.kind.word(), &*notice.connection);
+
+    let kind = notice.kind.word();
+    let connection = &*notice.connection;
     upstream
         .metrics
         .upstream_asked(kind, result, answered.map(|_| began.elapsed()));
@@ -150,15 +149,12 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
         result,
         "asked the upstream"
     );
-    (result == "repeated").then(|| {
-        (
-            Notice {
-                attempts: notice.attempts + 1,
-                ..notice
-            },
-            pause,
-        )
-    })
+
+    if result != "repeated" {
+        return None;
+    }
+    let attempts = notice.attempts + 1;
+    Some((Notice { attempts, ..notice }, pause))
 }
 
 /// Posts a notice, unless notices keep failing and the last one has just left.
@@ -166,14 +162,17 @@ async fn attempt(upstream: &Upstream, notice: &Notice) -> Option<Result<Response
     if !upstream.notice_pace.lock().try_begin(Instant::now()) {
         return None;
     }
+
     let answered = upstream
         .service
         .post(&notice.post, notice.body.clone(), upstream.settings.timeout)
         .await;
+
     let mut pace = upstream.notice_pace.lock();
-    match is_retryable(&answered) {
-        true => pace.fail(Instant::now()),
-        false => pace.succeed(),
+    if is_retryable(&answered) {
+        pace.fail(Instant::now());
+    } else {
+        pace.succeed();
     }
     Some(answered)
 }

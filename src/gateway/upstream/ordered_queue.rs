@@ -82,6 +82,7 @@ impl<T> OrderedQueue<T> {
                 if self.posts.items(&serial).len() >= self.limits.of_connection_max {
                     return Err(QueueFull::Connection);
                 }
+
                 self.messages += 1;
                 self.bytes += bytes;
             }
@@ -91,8 +92,12 @@ impl<T> OrderedQueue<T> {
                 }
             }
         }
+
         self.posts.push(serial, QueueEntry { post, kind });
-        Ok(self.posts.key_count() > self.workers && self.add_worker())
+        if self.posts.key_count() <= self.workers {
+            return Ok(false);
+        }
+        Ok(self.add_worker())
     }
 
     /// Takes the next post for a worker, which reports its end with [`Self::complete`]. After
@@ -102,6 +107,7 @@ impl<T> OrderedQueue<T> {
             self.workers -= 1;
             return None;
         };
+
         if let PostKind::Message { bytes } = kind {
             self.messages -= 1;
             self.bytes -= bytes;
@@ -135,7 +141,9 @@ impl<T> OrderedQueue<T> {
     /// Counts another worker, unless the limit is reached.
     fn add_worker(&mut self) -> bool {
         let is_allowed = self.workers < self.limits.under_way_max;
-        self.workers += usize::from(is_allowed);
+        if is_allowed {
+            self.workers += 1;
+        }
         is_allowed
     }
 }

@@ -61,25 +61,25 @@ pub(crate) fn take(
             true,
         ));
     }
+
     let text = |part: &Option<RawValueEq>| part.as_ref().map_or(0, |part| part.0.get().len());
     let bytes = text(&sent.id)
         + text(&sent.data)
         + sent.event.as_ref().map_or(0, String::len)
         + OVERHEAD_BYTES;
     let bytes = bytes + sent.trace.as_deref().map_or(0, Trace::bytes);
+
     let id = sent.id.clone();
     let message = PendingPost::Message(Message {
         handle: Arc::clone(handle),
         sent,
         taken: Instant::now(),
     });
-    let full = enqueue(
-        upstream,
-        handle.serial(),
-        message,
-        PostKind::Message { bytes },
-    )
-    .err()?;
+    let kind = PostKind::Message { bytes };
+    let Err(full) = enqueue(upstream, handle.serial(), message, kind) else {
+        return None;
+    };
+
     upstream.metrics.upstream_asked("send", "overloaded", None);
     let owner = if full == QueueFull::Connection {
         "this connection"
@@ -93,12 +93,14 @@ pub(crate) fn take(
 
 /// Posts a message and answers the client.
 pub(super) async fn post(upstream: &Upstream, message: Message) {
-    let (began, handle) = (Instant::now(), &message.handle);
+    let began = Instant::now();
+    let handle = &message.handle;
     let mut post = PostContext::new(handle.trace.as_deref());
     if let Some(of_frame) = &message.sent.trace {
         post.trace = post.trace.with_parent_of(of_frame);
     }
     let outcome = pass_on(upstream, &message, &post).await;
+
     let result = outcome
         .as_ref()
         .map_or_else(|refused| refused.result, |_| "ok");
@@ -122,6 +124,7 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
         result,
         "asked the upstream"
     );
+
     let answer = match (outcome, message.sent.id) {
         (Ok(_), None) => return,
         (Ok(data), Some(re)) => {
@@ -132,16 +135,9 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
                 data,
             }
         }
-        (
-            Err(SendFailure {
-                code,
-                message,
-                temporary,
-                ..
-            }),
-            id,
-        ) => error(id, &code, message, temporary),
+        (Err(failure), id) => error(id, &failure.code, failure.message, failure.temporary),
     };
+
     message
         .handle
         .notice(Notice::Frame(answer.to_json().into()));
@@ -157,28 +153,31 @@ async fn pass_on(
         sent,
         taken,
     } = message;
+
     let left = upstream.settings.timeout.saturating_sub(taken.elapsed());
     if left.is_zero() {
         let message =
             "the upstream is slow, and the message waited too long; the upstream did not get it";
-        return Err(SendFailure::for_now("timeout", message, "late"));
+        return Err(SendFailure::temporary("timeout", message, "late"));
     }
-    let Some(bound) = handle.grant().filter(|_| handle.may_forward()) else {
+    let Some(grant) = handle.grant().filter(|_| handle.may_forward()) else {
         let message = "the connection was no longer served when the message was due; the upstream did not get it";
-        return Err(SendFailure::for_now("unavailable", message, "fenced"));
+        return Err(SendFailure::temporary("unavailable", message, "fenced"));
     };
+
     let body = UpstreamBody {
         event: sent.event.as_deref(),
         data: sent.data.as_ref().map(|data| &*data.0),
-        ..upstream.body(handle, bound, UpstreamKind::Send)
+        ..upstream.body(handle, grant, UpstreamKind::Send)
     };
     let body = InApp::new(scope::app_of(&handle.client.user), body);
+
     match while_served(handle, upstream.service.post(post, json(&body), left)).await {
         Some(answered) => verdict::of(answered),
         None => {
             let message =
                 "the connection was not served for a moment; the upstream may have got it";
-            Err(SendFailure::for_now("unavailable", message, "fenced"))
+            Err(SendFailure::temporary("unavailable", message, "fenced"))
         }
     }
 }
@@ -201,9 +200,12 @@ fn error(
 /// may take a while, and this process may stall at any moment.
 async fn while_served<F: Future>(handle: &Handle, request: F) -> Option<F::Output> {
     let mut request = pin!(request);
-    poll_fn(|context| match handle.may_forward() {
-        true => request.as_mut().poll(context).map(Some),
-        false => Poll::Ready(None),
+    poll_fn(|context| {
+        if handle.may_forward() {
+            request.as_mut().poll(context).map(Some)
+        } else {
+            Poll::Ready(None)
+        }
     })
     .await
 }

@@ -73,6 +73,7 @@ impl Service {
             self.http
                 .request(Method::POST, &self.url, headers, json.clone(), within)
         };
+
         let answered = match &self.signed {
             Some(signed) => {
                 signed
@@ -86,6 +87,7 @@ impl Service {
             }
             None => send(HeaderMap::new(), within).await,
         };
+
         if let Err(error) = &answered {
             self.log_failure(trace, error);
         }

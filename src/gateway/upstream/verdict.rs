@@ -31,7 +31,7 @@ impl SendFailure {
     }
 
     /// Failure before the request was sent, or without a response.
-    pub(super) fn for_now(code: &str, message: impl Into<String>, result: &'static str) -> Self {
+    pub(super) fn temporary(code: &str, message: impl Into<String>, result: &'static str) -> Self {
         Self {
             temporary: true,
             ..Self::new(code, message, result)
@@ -52,7 +52,7 @@ pub(super) fn of(
         Err(ClientError::Timeout { within, .. }) => {
             let message =
                 format!("the upstream did not answer within {within:.1?}; it may have got it");
-            Err(SendFailure::for_now("timeout", message, "timeout"))
+            Err(SendFailure::temporary("timeout", message, "timeout"))
         }
         Err(ClientError::TooLarge { limit, .. }) => {
             let message = format!(
@@ -63,11 +63,15 @@ pub(super) fn of(
         // Clients must not see the address of the service.
         Err(error) if error.not_sent() => {
             let message = "the upstream can't be reached; it did not get it";
-            Err(SendFailure::for_now("unavailable", message, "unreachable"))
+            Err(SendFailure::temporary(
+                "unavailable",
+                message,
+                "unreachable",
+            ))
         }
         Err(_) => {
             let message = "the connection to the upstream broke; it may have got it";
-            Err(SendFailure::for_now("unavailable", message, "broken"))
+            Err(SendFailure::temporary("unavailable", message, "broken"))
         }
     }
 }
@@ -75,11 +79,10 @@ pub(super) fn of(
 /// Parses a response. Other content than the expected object counts as empty, because a service may
 /// answer anything. The deserializer alone would also accept arrays.
 fn read<T: DeserializeOwned + Default>(body: &[u8]) -> T {
-    let is_object = body.trim_ascii_start().starts_with(b"{");
-    serde_json::from_slice(body)
-        .ok()
-        .filter(|_| is_object)
-        .unwrap_or_default()
+    if !body.trim_ascii_start().starts_with(b"{") {
+        return T::default();
+    }
+    serde_json::from_slice(body).unwrap_or_default()
 }
 
 /// Returns the message in an error response.
@@ -101,6 +104,7 @@ fn refusal(status: StatusCode, error: UpstreamError) -> SendFailure {
         // Redirects are not followed: the configured URL should be the final one.
         _ => ("unavailable", true),
     };
+
     let given = error
         .code
         .filter(|code| !code.is_empty() && code.len() <= CODE_BYTES_MAX);

@@ -31,13 +31,15 @@ use crate::tokens::{Grant, TokenError};
 
 /// Connection to the authorization service.
 #[derive(Debug)]
-pub(crate) struct Admission {
+pub(crate) struct AuthService {
     service: Service,
     gateway: String,
     within: Duration,
     metrics: GatewayMetrics,
-    places: Semaphore,
-    turns: Semaphore,
+    /// Limit of the requests that wait or are in flight.
+    open: Semaphore,
+    /// Limit of the requests in flight.
+    in_flight: Semaphore,
     invalid_responses: LogThrottle,
 }
 
@@ -65,9 +67,22 @@ pub(crate) struct ClientClaims<'a> {
     pub(crate) foreign: Option<(&'static str, &'a [u8])>,
 }
 
-/// Permissions in an answer of the service. The inner error is for claims that have expired, the
-/// outer one describes an invalid response.
-pub(crate) type Decision<T> = Result<Result<T, AdmissionError>, String>;
+/// Permissions in an answer of the service. The inner error is for claims that have expired.
+pub(crate) type Decision<T> = Result<Result<T, AdmissionError>, InvalidResponse>;
+
+/// Fault of a response that admits a client.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidResponse {
+    #[error("no JSON object: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Claims(#[from] TokenError),
+    #[error("{name} has to be {expected}")]
+    Field {
+        name: &'static str,
+        expected: &'static str,
+    },
+}
 
 /// Reason for which a client may not connect. The message is for the client and never contains a
 /// part of a token.
@@ -88,13 +103,13 @@ pub(crate) enum AdmissionErrorKind {
     /// The client is known but may not connect.
     Forbidden,
     /// There is no decision at present.
-    ForNow,
+    Temporary,
 }
 
 impl From<TokenError> for AdmissionError {
     fn from(refused: TokenError) -> Self {
         let kind = if refused.is_temporary() {
-            AdmissionErrorKind::ForNow
+            AdmissionErrorKind::Temporary
         } else {
             AdmissionErrorKind::Unauthorized
         };
@@ -116,9 +131,9 @@ impl AdmissionError {
         }
     }
 
-    pub(crate) fn for_now(reason: &'static str, message: &str) -> Self {
+    pub(crate) fn temporary(reason: &'static str, message: &str) -> Self {
         Self {
-            kind: AdmissionErrorKind::ForNow,
+            kind: AdmissionErrorKind::Temporary,
             reason,
             message: message.to_owned(),
         }
@@ -150,11 +165,11 @@ impl RequestAttributes {
                 .collect();
             (!values.is_empty()).then(|| values.join(between))
         };
-        let (origin, user_agent) = (text(header::ORIGIN, ", "), text(header::USER_AGENT, " "));
+
         Self {
             remote,
-            origin,
-            user_agent,
+            origin: text(header::ORIGIN, ", "),
+            user_agent: text(header::USER_AGENT, " "),
             cookie: text(header::COOKIE, "; "),
             trace,
         }
@@ -169,7 +184,7 @@ impl RequestAttributes {
     }
 }
 
-impl Admission {
+impl AuthService {
     /// Creates the connection, if an authorization service is configured.
     pub(crate) fn new(
         settings: &UpstreamSettings,
@@ -181,8 +196,8 @@ impl Admission {
             gateway: gateway.to_owned(),
             within: settings.timeout,
             metrics: metrics.clone(),
-            places: Semaphore::new(settings.limits.connecting_max),
-            turns: Semaphore::new(settings.limits.under_way_max),
+            open: Semaphore::new(settings.limits.connecting_max),
+            in_flight: Semaphore::new(settings.limits.under_way_max),
             invalid_responses: LogThrottle::default(),
         })
     }
@@ -203,11 +218,10 @@ impl Admission {
         attributes: &RequestAttributes,
         grant: impl Fn(Map<String, Value>) -> Decision<T>,
     ) -> Result<T, AdmissionError> {
-        let (began, post) = (
-            Instant::now(),
-            PostContext::new(attributes.trace.as_deref()),
-        );
+        let began = Instant::now();
+        let post = PostContext::new(attributes.trace.as_deref());
         let decided = self.decide(claimed, attributes, &post, grant).await;
+
         let result = decided
             .as_ref()
             .map_or_else(|denied| denied.reason, |_| "ok");
@@ -222,6 +236,7 @@ impl Admission {
             result,
             "asked the upstream"
         );
+
         decided
     }
 
@@ -232,12 +247,13 @@ impl Admission {
         post: &PostContext,
         grant: impl Fn(Map<String, Value>) -> Decision<T>,
     ) -> Result<T, AdmissionError> {
-        let Ok(_place) = self.places.try_acquire() else {
-            return Err(AdmissionError::for_now(
+        let Ok(_open) = self.open.try_acquire() else {
+            return Err(AdmissionError::temporary(
                 "overloaded",
                 "too many clients connect at once; try again",
             ));
         };
+
         // A message that is no text is encoded.
         let text = claimed
             .foreign
@@ -263,17 +279,19 @@ impl Admission {
             cookie: attributes.cookie.as_deref(),
         };
         let body = json(&InApp::new(claimed.app, body));
+
         let no_answer = || {
-            AdmissionError::for_now(
+            AdmissionError::temporary(
                 "no_answer",
                 "whether you may connect can't be found out now; try again",
             )
         };
         let deadline = Deadline::after(self.within);
-        let _turn = deadline
-            .limit(self.turns.acquire())
+        let _in_flight = deadline
+            .limit(self.in_flight.acquire())
             .await
             .map_err(|_| no_answer())?;
+
         let left = deadline.left();
         read(
             self.service.post(post, body, left).await,
@@ -301,17 +319,27 @@ fn read<T>(
             message: told.unwrap_or_else(|| usual.to_owned()),
         }
     };
+
     match answer.status {
-        StatusCode::OK => claims(&answer.body).and_then(grant).map_err(|why| {
-            if invalid_responses.is_due() {
-                log_traced!(WARN, Some(trace), %why, "the authorization service sent an invalid response");
+        StatusCode::OK => match claims(&answer.body).and_then(grant) {
+            Ok(decided) => decided,
+            Err(why) => {
+                if invalid_responses.is_due() {
+                    log_traced!(WARN, Some(trace), %why, "the authorization service sent an invalid response");
+                }
+                Err(no_answer())
             }
-            no_answer()
-        })?,
-        StatusCode::UNAUTHORIZED => {
-            Err(denied(AdmissionErrorKind::Unauthorized, "unauthorized", "you may not connect with these credentials"))
-        }
-        StatusCode::FORBIDDEN => Err(denied(AdmissionErrorKind::Forbidden, "forbidden", "you may not connect")),
+        },
+        StatusCode::UNAUTHORIZED => Err(denied(
+            AdmissionErrorKind::Unauthorized,
+            "unauthorized",
+            "you may not connect with these credentials",
+        )),
+        StatusCode::FORBIDDEN => Err(denied(
+            AdmissionErrorKind::Forbidden,
+            "forbidden",
+            "you may not connect",
+        )),
         status => {
             log_traced!(DEBUG, Some(trace), %status, "the authorization service made no decision");
             Err(no_answer())
@@ -319,8 +347,8 @@ fn read<T>(
     }
 }
 
-fn claims(body: &[u8]) -> Result<Map<String, Value>, String> {
-    serde_json::from_slice(body).map_err(|error| format!("no JSON object: {error}"))
+fn claims(body: &[u8]) -> Result<Map<String, Value>, InvalidResponse> {
+    Ok(serde_json::from_slice(body)?)
 }
 
 /// Reads the permissions of a client from the claims in a response.
@@ -334,9 +362,11 @@ pub(crate) fn granted(mut claims: Map<String, Value>) -> Decision<Grant> {
     if user_claim == "user" {
         claims.remove("sub");
     }
-    let mut grant = Grant::read(claims, user_claim).map_err(|refused| refused.to_string())?;
+
+    let mut grant = Grant::read(claims, user_claim)?;
     // The decision is new, so earlier revocations do not apply to it.
     grant.issued_ms = Some(clock::wall_ms());
+
     let is_over = grant
         .expires_ms
         .is_some_and(|expires_ms| expires_ms <= clock::wall_ms());
@@ -361,7 +391,7 @@ mod tests {
         read(
             Ok(answer),
             &Trace::default(),
-            || AdmissionError::for_now("no_answer", "later"),
+            || AdmissionError::temporary("no_answer", "later"),
             granted,
             &LogThrottle::default(),
         )
@@ -408,19 +438,19 @@ mod tests {
             (
                 200,
                 r#"{"device":"tv"}"#,
-                AdmissionErrorKind::ForNow,
+                AdmissionErrorKind::Temporary,
                 "later",
             ),
-            (200, "yes", AdmissionErrorKind::ForNow, "later"),
-            (204, "", AdmissionErrorKind::ForNow, "later"),
-            (302, "", AdmissionErrorKind::ForNow, "later"),
+            (200, "yes", AdmissionErrorKind::Temporary, "later"),
+            (204, "", AdmissionErrorKind::Temporary, "later"),
+            (302, "", AdmissionErrorKind::Temporary, "later"),
             (
                 404,
                 r#"{"error":{"message":"no such page"}}"#,
-                AdmissionErrorKind::ForNow,
+                AdmissionErrorKind::Temporary,
                 "later",
             ),
-            (500, "", AdmissionErrorKind::ForNow, "later"),
+            (500, "", AdmissionErrorKind::Temporary, "later"),
         ] {
             let denied = decided(status, body).unwrap_err();
             assert_eq!(
