@@ -7,7 +7,7 @@ use std::time::Duration;
 use switchboard_directory::{ConnectionId, Release};
 use switchboard_wire::close::{ASKED_CODES, CloseCode};
 
-use super::outbox::BufferLimits;
+use super::buffer_limits::BufferLimits;
 use crate::settings::ClientLimits;
 
 /// Maximum length of the text in a close frame, in bytes.
@@ -57,6 +57,13 @@ impl From<CloseCode> for CloseReason {
 }
 
 impl CloseReason {
+    fn with_details(self, details: CloseDetails) -> Self {
+        Self {
+            details: Some(Arc::new(details)),
+            ..self
+        }
+    }
+
     /// Reason for a connection that the directory asks to close: another one takes its place, or a
     /// service disconnects the client.
     pub(crate) fn released(release: &Release) -> Self {
@@ -70,15 +77,13 @@ impl CloseReason {
         } else {
             CloseCode::Kicked
         };
+
         let details = CloseDetails {
             code: number,
             reason: release.reason.clone(),
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..code.into()
-        }
+        Self::from(code).with_details(details)
     }
 
     /// Reason for a newcomer, if the policy keeps the connection that owns the place. The newcomer
@@ -89,31 +94,26 @@ impl CloseReason {
             "another connection holds the place, and the policy keeps the older connection".into(),
         );
         let obstacle = owner.map(Obstacle::Owner);
+
         let details = CloseDetails {
             code: code.code(),
             message,
             obstacle,
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..code.into()
-        }
+        Self::from(code).with_details(details)
     }
 
     /// Reason for a client that was told to leave, and whose own new connection has taken the place
     /// elsewhere. The client sees `drain`, because after `superseded` it would stay away.
-    pub(super) fn overtaken() -> Self {
+    pub(super) fn superseded_in_drain() -> Self {
         let drain = CloseCode::Drain;
         let details = CloseDetails {
             code: drain.code(),
             reason: Some(drain.reason().into()),
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..CloseCode::Superseded.into()
-        }
+        Self::from(CloseCode::Superseded).with_details(details)
     }
 
     /// Reason for a connection whose client has resumed with another one.
@@ -125,29 +125,25 @@ impl CloseReason {
             message,
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..code.into()
-        }
+        Self::from(code).with_details(details)
     }
 
     /// Reason for a client above a connection limit: that of its `user`, `device` or `app`.
-    pub(crate) fn crowded(of: &str, max: u32) -> Self {
+    pub(crate) fn connection_limit(of: &str, max: u32) -> Self {
         let code = CloseCode::ConnectionLimit;
         let why = format!(
             "the {of} has reached the limit of {max} connections; reconnect when one of them is closed"
         );
-        let (message, obstacle) = (Some(why.into()), Some(Obstacle::Limit(max)));
+        let message = Some(why.into());
+        let obstacle = Some(Obstacle::Limit(max));
+
         let details = CloseDetails {
             code: code.code(),
             message,
             obstacle,
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..code.into()
-        }
+        Self::from(code).with_details(details)
     }
 
     /// Cause of a refused registration, if dead connections may be behind it.
@@ -157,7 +153,8 @@ impl CloseReason {
 
     /// Reason for a client above its rate limit.
     pub(crate) fn too_fast(limits: &ClientLimits) -> Self {
-        let (rate, burst) = (limits.messages_per_second, limits.messages_burst);
+        let rate = limits.messages_per_second;
+        let burst = limits.messages_burst;
         Self::because(
             CloseCode::RateLimited,
             format!("a client may send {rate} frames per second, and {burst} at once"),
@@ -165,7 +162,7 @@ impl CloseReason {
     }
 
     /// Reason for a client that has not sent its `connect` frame in time.
-    pub(crate) fn unintroduced(limits: &ClientLimits) -> Self {
+    pub(crate) fn connect_timeout(limits: &ClientLimits) -> Self {
         let why = format!(
             "no connect frame arrived within {} s",
             limits.connect_timeout.as_secs_f32()
@@ -198,19 +195,17 @@ impl CloseReason {
     }
 
     /// Adds the URL at which the client should reconnect, if there is one.
-    pub(crate) fn to(self, redirect: Option<Arc<str>>) -> Self {
+    pub(crate) fn with_redirect(self, redirect: Option<Arc<str>>) -> Self {
         if redirect.is_none() {
             return self;
         }
+
         let details = CloseDetails {
             code: self.code.code(),
             redirect,
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..self
-        }
+        self.with_details(details)
     }
 
     /// Marks the goodbye as sent.
@@ -240,10 +235,7 @@ impl CloseReason {
             message: Some(why.into()),
             ..CloseDetails::default()
         };
-        Self {
-            details: Some(Arc::new(details)),
-            ..code.into()
-        }
+        Self::from(code).with_details(details)
     }
 
     /// Adds the time after which the client should reconnect.

@@ -14,9 +14,9 @@ pub(super) fn for_next_gateway(
     has_unknown_topics: bool,
 ) -> TopicDecisions {
     decisions.remove(ALL_TOPICS_KNOWN);
-    decisions.extend(
-        (!has_unknown_topics).then(|| (ALL_TOPICS_KNOWN.into(), TopicDecision::Authorized)),
-    );
+    if !has_unknown_topics {
+        decisions.insert(ALL_TOPICS_KNOWN.into(), TopicDecision::Authorized);
+    }
     decisions
 }
 
@@ -42,15 +42,15 @@ impl Decisions {
     /// of a service makes room.
     pub(super) fn set(&mut self, topic: &Arc<str>, decision: Option<TopicDecision>, max: usize) {
         let Some(decision) = decision else {
-            if self
-                .0
-                .as_mut()
-                .is_some_and(|all| all.remove(topic).is_some() && all.is_empty())
+            if let Some(all) = &mut self.0
+                && all.remove(topic).is_some()
+                && all.is_empty()
             {
                 self.0 = None;
             }
             return;
         };
+
         let all = self.0.get_or_insert_default();
         if all.len() >= max && !all.contains_key(topic) {
             let spare = all
@@ -61,6 +61,7 @@ impl Decisions {
             };
             all.remove(&spare);
         }
+
         all.insert(Arc::clone(topic), decision);
     }
 }
@@ -93,10 +94,9 @@ mod tests {
                 4
             )
         );
-        decisions
-            .all()
-            .keys()
-            .for_each(|topic| decisions.set(topic, None, 4));
+        for topic in decisions.all().keys() {
+            decisions.set(topic, None, 4);
+        }
         assert!(decisions.0.is_none());
     }
 }

@@ -1,5 +1,12 @@
 //! Handle of one client for the whole gateway: identity, outbox and heartbeat.
 
+mod calls;
+mod detached;
+mod queue;
+mod streams;
+mod timeouts;
+mod topics;
+
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -14,11 +21,11 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledgement::Acknowledgement;
+use super::buffer_limits::BufferLimits;
+use super::client_kind::ClientKind;
 use super::close_reason::CloseReason;
 use super::heartbeat::{ClientHeartbeat, HeartbeatTiming, Liveness};
-use super::outbox::{
-    BufferLimits, Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush,
-};
+use super::outbox::{Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush};
 use crate::connection::permissions::ClientPermissions;
 use crate::connection::reply::{Notice, PresenceFrame, Reply};
 use crate::lease::Lease;
@@ -27,6 +34,7 @@ use crate::recovery::idempotency::KeyedMessagesOfApps;
 use crate::settings::{PeerLimits, Settings};
 use crate::tokens::Grant;
 use crate::transport::frames::{Frames, Framing};
+use queue::OutboxWriter;
 
 /// Identity of a client, and the data about it that the directory shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,50 +44,6 @@ pub(crate) struct ClientInfo {
     pub(crate) remote: Option<Arc<str>>,
     pub(crate) meta: Option<Arc<str>>,
     pub(crate) connected_at_ms: u64,
-}
-
-/// Protocol of a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ClientKind {
-    Native,
-    Goim,
-    Pusher,
-}
-
-/// Abilities of a protocol that the shared code depends on.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Capabilities {
-    /// A client may come back for its missed messages, so it has a replay buffer.
-    pub(crate) resume: bool,
-    /// A client follows a `goodbye` while its connection is still open.
-    pub(crate) move_before_close: bool,
-    /// The gateway reads the frames of a client before its registration.
-    pub(crate) speak_before_grant: bool,
-    /// A registration can be repeated under a new serial at any time.
-    pub(crate) register_again: bool,
-    /// A client answers a ping that the gateway sends out of turn.
-    pub(crate) answer_probes: bool,
-    /// A client learns of subscriptions that a service has changed.
-    pub(crate) hear_of_topics: bool,
-    /// The protocol encodes each message by itself, and does not send the shared tail.
-    pub(crate) encode_messages: bool,
-}
-
-impl ClientKind {
-    pub(super) const COUNT: usize = 3;
-
-    pub(crate) const fn can(self) -> Capabilities {
-        let own = matches!(self, Self::Native);
-        Capabilities {
-            resume: own,
-            move_before_close: own,
-            speak_before_grant: own,
-            register_again: own,
-            answer_probes: own,
-            hear_of_topics: own,
-            encode_messages: !own,
-        }
-    }
 }
 
 /// Function that returns the bytes which one request can send to a user, if the user's app has a
@@ -102,10 +66,12 @@ pub(crate) struct ConnectionContext {
     started: Instant,
     outbox_limits: BufferLimits,
     request_bytes: RequestBytes,
-    /// Replay buffers: limits per client, bytes of all together, time to resume, and bytes in use.
+    /// Limits of one client's replay buffer.
     replay_limits: BufferLimits,
+    /// Maximum bytes in all replay buffers.
     replay_bytes_max: i64,
     resume_window_ms: u64,
+    /// Bytes in all replay buffers.
     replay_bytes: Arc<AtomicI64>,
     burst_bytes: usize,
     heartbeat: HeartbeatTiming,
@@ -169,12 +135,11 @@ impl ConnectionContext {
     /// Maximum bytes that wait for a client of this user, of which this many are needed now.
     pub(crate) fn outbox_bytes_max(&self, user: &str, needed: usize) -> usize {
         let usual = self.outbox_limits.bytes;
-        let of_app = self
-            .request_bytes
-            .0
-            .get()
-            .filter(|_| needed > usual / 2)
-            .and_then(|of_user| of_user(user));
+        if needed <= usual / 2 {
+            return usual;
+        }
+
+        let of_app = self.request_bytes.0.get().and_then(|of_user| of_user(user));
         usual.max(of_app.unwrap_or(0))
     }
 
@@ -258,8 +223,9 @@ impl Handle {
     }
 
     /// Makes this the handle of a client of another protocol.
-    pub(crate) fn speaking(mut self, kind: ClientKind, liveness: Liveness) -> Self {
-        (self.kind, self.heartbeat.liveness) = (kind, liveness);
+    pub(crate) fn with_protocol(mut self, kind: ClientKind, liveness: Liveness) -> Self {
+        self.kind = kind;
+        self.heartbeat.liveness = liveness;
         self
     }
 
@@ -290,7 +256,7 @@ impl Handle {
             owner: Some(Arc::clone(self)),
             trace: self.trace.clone(),
             ..alias
-                .speaking(self.kind, Liveness::Unchecked)
+                .with_protocol(self.kind, Liveness::Unchecked)
                 .with_policy(policy)
         }
     }
@@ -311,11 +277,12 @@ impl Handle {
             .with_heartbeat(Some(self.heartbeat_ms()))
             .taking_calls(self.takes_calls());
         fresh.inherit_streams(self);
+
         Self {
             permissions: self.permissions.clone(),
             policy: self.policy,
             trace: self.trace.clone(),
-            ..fresh.speaking(self.kind, self.heartbeat.liveness)
+            ..fresh.with_protocol(self.kind, self.heartbeat.liveness)
         }
     }
 
@@ -372,7 +339,7 @@ impl Handle {
     }
 
     /// Counts a request for more topics than that, and returns the maximum.
-    pub(crate) fn exceeds_subscriptions(&self) -> usize {
+    pub(crate) fn note_subscription_limit(&self) -> usize {
         self.context.metrics.limit_exceeded("subscriptions_max");
         self.context.subscriptions_max
     }
@@ -426,6 +393,7 @@ impl Handle {
     pub(crate) fn register(&self, policy: Policy) -> Register {
         // An alias without a claim only adds a name, so the quota of its app does not refuse it.
         let is_open_socket = self.is_alias() && !self.is_exclusive();
+
         Register {
             serial: self.serial(),
             user: Arc::clone(&self.client.user),
@@ -474,16 +442,18 @@ impl Handle {
     /// Closes the connection at the request of the directory. Returns `false` if the request means
     /// another connection.
     pub(crate) fn release(&self, epoch: Epoch, release: &Release) -> bool {
-        let is_meant = self.belongs_to(epoch);
-        if is_meant {
-            let is_own_successor = self.is_drained() && release.code == CODE_SUPERSEDED;
-            self.close(if is_own_successor {
-                CloseReason::overtaken()
-            } else {
-                CloseReason::released(release)
-            });
+        if !self.belongs_to(epoch) {
+            return false;
         }
-        is_meant
+
+        let is_own_successor = self.is_drained() && release.code == CODE_SUPERSEDED;
+        let reason = if is_own_successor {
+            CloseReason::superseded_in_drain()
+        } else {
+            CloseReason::released(release)
+        };
+        self.close(reason);
+        true
     }
 
     /// Asks the client to reconnect elsewhere, and serves it until it does, or until `close_ms`.
@@ -512,7 +482,7 @@ impl Handle {
 
     /// Lets `queue` add messages for the connection of this session; they are written together.
     pub(crate) fn queue(&self, epoch: Epoch, queue: impl FnOnce(&mut OutboxWriter<'_>)) {
-        let is_news = self.change(|outbox| {
+        let should_wake = self.change(|outbox| {
             let fenced =
                 outbox.belongs_to(epoch) && !outbox.is_ending() && !self.has_lease_of(epoch);
             queue(&mut OutboxWriter::new(
@@ -524,7 +494,8 @@ impl Handle {
             ));
             !outbox.is_stalled()
         });
-        if is_news {
+
+        if should_wake {
             self.wake();
         }
     }
@@ -551,7 +522,7 @@ impl Handle {
         state: &Arc<PresenceFrame>,
     ) {
         self.change(|outbox| {
-            outbox.show_presence(topic, (change, state), self.context.outbox_limits)
+            outbox.show_presence(topic, change, state, self.context.outbox_limits)
         });
         self.wake();
     }
@@ -603,6 +574,7 @@ impl Handle {
             );
             (burst, outbox.has_more())
         });
+
         if has_more {
             self.wake();
         }
@@ -634,11 +606,15 @@ impl Handle {
         self.change(|outbox| outbox.acked(ack));
     }
 
+    /// Changes the outbox, and applies the difference to the totals of the gateway.
     fn change<T>(&self, change: impl FnOnce(&mut Outbox) -> T) -> T {
         let mut outbox = self.outbox();
-        let (bytes, replay_bytes) = (outbox.bytes(), outbox.replay_bytes());
+        let bytes = outbox.bytes();
+        let replay_bytes = outbox.replay_bytes();
         let was_pending = outbox.pending_ms().is_some();
+
         let result = change(&mut outbox);
+
         match (was_pending, outbox.pending_ms().is_some()) {
             (false, true) => {
                 self.context.pending.fetch_add(1, Ordering::Relaxed);
@@ -648,6 +624,7 @@ impl Handle {
             }
             _ => {}
         }
+
         let difference = outbox.bytes() as i64 - bytes as i64;
         if difference != 0 {
             self.context
@@ -656,6 +633,7 @@ impl Handle {
         }
         self.context
             .add_replay_bytes(outbox.replay_bytes() as i64 - replay_bytes as i64);
+
         result
     }
 
@@ -665,14 +643,6 @@ impl Handle {
             .expect("no code panics while holding this lock")
     }
 }
-
-mod calls;
-mod detached;
-mod queue;
-mod streams;
-mod timeouts;
-mod topics;
-use queue::OutboxWriter;
 
 /// Reason that watchers get for a connection that the server closed with this code.
 pub(crate) fn reason_of(code: CloseCode) -> Reason {

@@ -149,11 +149,10 @@ impl ClientHeartbeat {
     }
 
     /// Time at which the client counts as gone, unless it gives a sign of life before.
-    pub(super) fn over_ms(&self, timing: HeartbeatTiming) -> u64 {
-        let (heard_ms, asked_ms) = (
-            self.heard_ms.load(Ordering::Relaxed),
-            self.control_ms.load(Ordering::Relaxed),
-        );
+    pub(super) fn silence_deadline_ms(&self, timing: HeartbeatTiming) -> u64 {
+        let heard_ms = self.heard_ms.load(Ordering::Relaxed);
+        let asked_ms = self.control_ms.load(Ordering::Relaxed);
+
         match self.liveness {
             Liveness::Pinged | Liveness::Posting => heard_ms + timing.silence_ms,
             Liveness::Expected { answer_ms, .. } if asked_ms > heard_ms => {
@@ -182,11 +181,13 @@ impl ClientHeartbeat {
             Liveness::OneWay { .. } => (u64::MAX, false),
             Liveness::Unchecked => return (Pings::default(), u64::MAX),
         };
+
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);
         let silent_ms = now_ms.saturating_sub(heard_ms);
         let mut ping_ms = self.ping_ms.load(Ordering::Relaxed);
         let frame = now_ms >= ping_ms;
         let mut is_asked = self.control_ms.load(Ordering::Relaxed) > heard_ms;
+
         let answers = if frame && has_pongs {
             self.answers.swap(false, Ordering::Relaxed)
         } else {
@@ -194,6 +195,7 @@ impl ClientHeartbeat {
         };
         let control = !is_asked
             && (silent_ms >= patience_ms || !answers && silent_ms >= timing.heartbeat_ms / 2);
+
         if frame {
             ping_ms = now_ms + timing.heartbeat_ms;
             self.ping_ms.store(ping_ms, Ordering::Relaxed);
@@ -202,6 +204,7 @@ impl ClientHeartbeat {
             self.control_ms.store(now_ms, Ordering::Relaxed);
             is_asked = true;
         }
+
         let control_ms = if is_asked {
             u64::MAX
         } else {
@@ -224,14 +227,17 @@ mod tests {
     /// client.
     fn pings(answer: impl Fn(&ClientHeartbeat, Pings, u64)) -> Vec<(u64, bool, bool)> {
         let heartbeat = ClientHeartbeat::new(0, TIMING);
-        let (mut pings, mut now_ms) = (Vec::new(), 0);
-        while now_ms < 110_000 && now_ms < heartbeat.over_ms(TIMING) {
+        let mut pings = Vec::new();
+        let mut now_ms = 0;
+        while now_ms < 110_000 && now_ms < heartbeat.silence_deadline_ms(TIMING) {
             let (due, next_ms) = heartbeat.beat(now_ms, TIMING);
             if due.is_any() {
                 pings.push((now_ms / 1000, due.frame, due.control));
                 answer(&heartbeat, due, now_ms + 100);
             }
-            now_ms = next_ms.min(heartbeat.over_ms(TIMING)).max(now_ms + 250);
+            now_ms = next_ms
+                .min(heartbeat.silence_deadline_ms(TIMING))
+                .max(now_ms + 250);
         }
         pings
     }

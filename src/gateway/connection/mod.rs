@@ -1,6 +1,8 @@
 //! One connected client: its outbox, heartbeat and timeouts.
 
 pub(super) mod acknowledgement;
+pub(super) mod buffer_limits;
+pub(super) mod client_kind;
 pub(super) mod close_reason;
 pub(super) mod decisions;
 pub(super) mod handle;

@@ -23,6 +23,17 @@
 //! A push gets its `seq` when it is sent, and then stays in the replay buffer for a while. A
 //! volatile message does neither, and enters only a queue that is nearly empty.
 
+mod burst;
+mod calls;
+mod phase;
+mod registration;
+mod replies;
+mod resumption;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod undeliverable;
+
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -35,6 +46,7 @@ use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::sync::oneshot;
 
 use super::acknowledgement::Acknowledgement;
+use super::buffer_limits::BufferLimits;
 use super::close_reason::CloseReason;
 use super::decisions::Decisions;
 use super::heartbeat::Pings;
@@ -42,11 +54,18 @@ use super::publication::Publication;
 use crate::delivery_results::Ticket;
 use crate::recovery::cursors::{Cursors, Need};
 use crate::transport::frames::{Frames, Framing};
+use burst::InFlightTicket;
 use calls::Calls;
 use phase::{DrainNotice, Phase};
 use registration::Registration;
 use replies::Replies;
 use resumption::{Replay, Resumption};
+
+pub(crate) use burst::{Burst, InFlightPushes, OutgoingPush};
+pub(crate) use calls::AnswerReceipt;
+pub(crate) use registration::{ConnectionGrant, GrantNotice};
+pub(crate) use resumption::ResumePosition;
+pub(crate) use undeliverable::{DroppedMessage, is_rejection};
 
 /// Bytes counted per message beside its payload: frame header, `seq`, grant and bookkeeping.
 const MESSAGE_OVERHEAD: usize = 96;
@@ -59,7 +78,7 @@ const SPARE_TICKETS_MAX: usize = 64;
 
 thread_local! {
     /// Empty list. Nearly all bursts are written at once, so the sockets of a thread share one.
-    static SPARE_TICKETS: Cell<Vec<(u64, Ticket, Ack)>> = const { Cell::new(Vec::new()) };
+    static SPARE_TICKETS: Cell<Vec<InFlightTicket>> = const { Cell::new(Vec::new()) };
 }
 
 /// Message that waits for one client.
@@ -122,13 +141,6 @@ pub(crate) struct PushContent<'a> {
     pub(crate) publication: Option<&'a Arc<Publication>>,
 }
 
-/// Limits of a queue.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct BufferLimits {
-    pub(crate) messages: usize,
-    pub(crate) bytes: usize,
-}
-
 /// Number and size of the messages that wait or are being written.
 #[derive(Debug, Clone, Copy, Default)]
 struct QueueSize {
@@ -151,12 +163,6 @@ impl QueueSize {
     fn subtract(&mut self, messages: usize, bytes: usize) {
         self.messages = self.messages.saturating_sub(messages);
         self.bytes = self.bytes.saturating_sub(bytes);
-    }
-
-    /// The same in less memory. A replay has far less than 4 GiB.
-    fn narrow(self) -> (u32, u32) {
-        let narrow = |size| u32::try_from(size).unwrap_or(u32::MAX);
-        (narrow(self.messages), narrow(self.bytes))
     }
 
     fn exceeds(self, limits: BufferLimits) -> bool {
@@ -354,6 +360,7 @@ impl Outbox {
         if self.is_ending() || !self.belongs_to(epoch) {
             return EnqueueOutcome::Gone;
         }
+
         if tail.is_volatile() {
             let push = Push {
                 publication: publication.cloned(),
@@ -362,6 +369,7 @@ impl Outbox {
             };
             return self.push_volatile(push, limits);
         }
+
         let Some(ticket) = self.unless_repeated(tail, ticket) else {
             return EnqueueOutcome::Queued;
         };
@@ -369,6 +377,7 @@ impl Outbox {
             settle(ticket, TargetStatus::Queued);
             return EnqueueOutcome::Elsewhere;
         }
+
         let push = Push {
             tail: Arc::clone(tail),
             publication: publication.cloned(),
@@ -376,13 +385,16 @@ impl Outbox {
             ticket,
             origin: Origin::Live,
         };
-        let (mut queued, backlog) = (self.queued.plus(&push), self.resumption.backlog());
+
+        let mut queued = self.queued.plus(&push);
+        let backlog = self.resumption.backlog();
         queued.subtract(backlog.messages, backlog.bytes);
         // A single message fits whatever its size: the size of its body was checked on entry.
         if queued.messages > 1 && queued.exceeds(limits) {
             settle(push.ticket, TargetStatus::Slow);
             return EnqueueOutcome::Full;
         }
+
         self.append(push);
         EnqueueOutcome::Queued
     }
@@ -399,6 +411,7 @@ impl Outbox {
         if is_behind || self.is_resuming() {
             return EnqueueOutcome::Dropped;
         }
+
         self.append(push);
         EnqueueOutcome::Queued
     }
@@ -421,12 +434,13 @@ impl Outbox {
     pub(super) fn ping(&mut self, pings: Pings) {
         self.pings.frame |= pings.frame;
         self.pings.control |= pings.control;
+
         if pings.frame {
             // Copies that were on their way during the resume have arrived by now.
             self.resumption.take_replayed();
-            self.cursors
-                .iter_mut()
-                .for_each(|cursors| cursors.check_all(Need::Routine));
+            if let Some(cursors) = &mut self.cursors {
+                cursors.check_all(Need::Routine);
+            }
         }
     }
 
@@ -436,7 +450,11 @@ impl Outbox {
 
     /// Tells waiting callers that the client is there.
     pub(super) fn answer_probes(&mut self) {
-        for probe in self.probes.take().into_iter().flat_map(|probes| probes.0) {
+        let Some(probes) = self.probes.take() else {
+            return;
+        };
+
+        for probe in probes.0 {
             // The caller may have stopped waiting.
             let _ = probe.send(());
         }
@@ -448,6 +466,7 @@ impl Outbox {
         if !self.phase.accepts(&reason) {
             return;
         }
+
         let is_drained = self.drain.as_ref().is_some_and(|drain| drain.is_sent());
         let repeats = is_drained && reason.number() == CloseCode::Drain.code();
         self.phase = Phase::Closing(Box::new(if repeats {
@@ -455,6 +474,7 @@ impl Outbox {
         } else {
             reason
         }));
+
         self.registration.stop_waiting();
         self.drop_unsent();
     }
@@ -474,6 +494,7 @@ impl Outbox {
                 ..Burst::new(framing)
             };
         }
+
         let mut burst = Burst {
             grant_notice: self.registration.take_notice(),
             ..Burst::new(framing)
@@ -483,27 +504,31 @@ impl Outbox {
             .is_some_and(|notice| !notice.is_welcome())
         {
             self.rebound_seq = self.last_seq + 1;
-            self.cursors
-                .iter_mut()
-                .for_each(|cursors| cursors.check_all(Need::Fresh));
+            if let Some(cursors) = &mut self.cursors {
+                cursors.check_all(Need::Fresh);
+            }
         }
+
         let Some(grant) = self.grant().filter(|_| !self.resumption.is_in_progress()) else {
             burst.pings = std::mem::take(&mut self.pings);
             return burst;
         };
+
         burst.goodbye = self.drain.as_mut().and_then(|drain| drain.take_goodbye());
         burst.replies = self.take_replies(bytes_max);
         // The task of the socket writes the replies only when every push finds their topics, and
         // asks the store after that.
-        self.cursors
-            .iter_mut()
-            .for_each(|cursors| cursors.join_confirmed());
+        if let Some(cursors) = &mut self.cursors {
+            cursors.join_confirmed();
+        }
         for reply in &burst.replies {
             self.note_size(0, reply.bytes());
         }
+
         if !self.pushes.is_empty() {
             self.send(&mut burst, grant.granted, bytes_max, limits, encode);
         }
+
         burst.pings = std::mem::take(&mut self.pings);
         if burst.pings.frame {
             self.pinged_seq = self.last_seq;
@@ -530,11 +555,14 @@ impl Outbox {
             burst.sent.tickets = SPARE_TICKETS.take();
             burst.sent.tickets.reserve(self.pushes.len());
         }
+
         let mut unnumbered_bytes = 0;
         while burst.sent.bytes + unnumbered_bytes < bytes_max && self.has_due_push() {
             let Some(push) = self.pushes.pop_front() else {
                 break;
             };
+
+            // Calls and volatile messages get no `seq`, and stay out of the replay buffer.
             let is_call = push.origin == Origin::Call;
             if is_call || push.tail.is_volatile() {
                 unnumbered_bytes += push.bytes();
@@ -543,60 +571,61 @@ impl Outbox {
                     self.note_call_sent(&push);
                 }
                 self.note_size(0, push.tail.bytes());
-                let (seq, tail, publication) =
-                    (self.last_seq, &*push.tail, push.publication.as_deref());
+
                 encode(
                     &mut burst.frames,
                     OutgoingPush {
-                        seq,
+                        seq: self.last_seq,
                         granted,
-                        tail,
-                        publication,
+                        tail: &push.tail,
+                        publication: push.publication.as_deref(),
                         is_call,
                     },
                 );
                 continue;
             }
+
             let Some(push) = self.in_order(push) else {
                 continue;
             };
             self.last_seq += 1;
             self.note_size(self.last_seq, push.tail.bytes());
-            let (tail, publication) = (&*push.tail, push.publication.as_deref());
+
             let is_wanted = encode(
                 &mut burst.frames,
                 OutgoingPush {
                     seq: self.last_seq,
                     granted,
-                    tail,
-                    publication,
+                    tail: &push.tail,
+                    publication: push.publication.as_deref(),
                     is_call: false,
                 },
             );
             burst.sent.messages += 1;
             burst.sent.bytes += push.bytes();
+
             if !is_wanted {
-                // The client is no target of the broadcast.
-                settle(
-                    push.ticket,
-                    if push.tail.is_shared() {
-                        TargetStatus::Gone
-                    } else {
-                        TargetStatus::Refused
-                    },
-                );
+                let status = if push.tail.is_shared() {
+                    // The client is no target of the broadcast.
+                    TargetStatus::Gone
+                } else {
+                    TargetStatus::Refused
+                };
+                settle(push.ticket, status);
                 continue;
             }
-            burst.sent.tickets.extend(
-                push.ticket
-                    .map(|(ticket, ack)| (self.last_seq, ticket, ack)),
-            );
+
+            if let Some((ticket, ack)) = push.ticket {
+                let seq = self.last_seq;
+                burst.sent.tickets.push(InFlightTicket { seq, ticket, ack });
+            }
             if limits.messages > 0
                 && let Some(buffer) = self.replay.buffer_or_new()
             {
                 buffer.sent(push.tail, limits);
             }
         }
+
         if self.pushes.is_empty() && self.pushes.capacity() > IDLE_CAPACITY {
             self.pushes = VecDeque::new();
         }
@@ -606,7 +635,13 @@ impl Outbox {
     pub(super) fn written(&mut self, mut sent: InFlightPushes, unacked_max: usize) {
         self.queued.subtract(sent.messages, sent.bytes);
         self.resumption.note_written(sent.messages, sent.bytes);
-        for (seq, mut ticket, ack) in sent.tickets.drain(..) {
+
+        for InFlightTicket {
+            seq,
+            mut ticket,
+            ack,
+        } in sent.tickets.drain(..)
+        {
             match ack {
                 Ack::None | Ack::Written => ticket.settle(TargetStatus::Written),
                 Ack::Client => {
@@ -615,6 +650,7 @@ impl Outbox {
                 }
             }
         }
+
         if (1..=SPARE_TICKETS_MAX).contains(&sent.tickets.capacity()) {
             SPARE_TICKETS.set(sent.tickets);
         }
@@ -624,7 +660,10 @@ impl Outbox {
     /// acknowledge it on another connection.
     pub(super) fn in_doubt(&mut self, sent: InFlightPushes, unacked_max: usize) {
         self.queued.subtract(sent.messages, sent.bytes);
-        for (seq, mut ticket, _) in sent.tickets {
+        for InFlightTicket {
+            seq, mut ticket, ..
+        } in sent.tickets
+        {
             ticket.await_client();
             self.await_ack(seq, ticket, unacked_max);
         }
@@ -635,11 +674,12 @@ impl Outbox {
     pub(super) fn unsent(&mut self, sent: InFlightPushes) {
         self.queued.subtract(sent.messages, sent.bytes);
         if !self.may_resume() {
-            sent.tickets
-                .into_iter()
-                .for_each(|(_, ticket, _)| ticket.settle(TargetStatus::Timeout));
+            for in_flight in sent.tickets {
+                in_flight.ticket.settle(TargetStatus::Timeout);
+            }
             return;
         }
+
         let first = self.last_seq + 1 - sent.messages as u64;
         self.last_seq -= sent.messages as u64;
         let tails = match &mut self.replay {
@@ -648,15 +688,17 @@ impl Outbox {
         };
         // The replay buffer has dropped the oldest ones.
         let first = first + (sent.messages - tails.len()) as u64;
-        let awaited = sent
-            .tickets
-            .into_iter()
-            .filter_map(|(seq, ticket, _)| (seq < first || ticket.withdraw()).then_some(seq));
-        let awaited: Vec<u64> = awaited.collect();
-        let is_awaited = |seq: u64| awaited.contains(&seq);
+
+        let mut awaited = Vec::new();
+        for InFlightTicket { seq, ticket, .. } in sent.tickets {
+            if seq < first || ticket.withdraw() {
+                awaited.push(seq);
+            }
+        }
+
         let others: Vec<_> = (first..)
             .zip(tails)
-            .filter(|(seq, tail)| tail.is_shared() || !is_awaited(*seq))
+            .filter(|(seq, tail)| tail.is_shared() || !awaited.contains(seq))
             .collect();
         for (_, tail) in others.into_iter().rev() {
             self.prepend(Push::without_ticket(tail));
@@ -689,6 +731,7 @@ impl Outbox {
     /// Settles the messages that an acknowledgement covers.
     pub(super) fn acked(&mut self, ack: &Acknowledgement) {
         self.received(ack.seq);
+
         while self
             .unacked
             .front()
@@ -697,6 +740,7 @@ impl Outbox {
         {
             ticket.conclude(TargetStatus::Acked, ack.reply_to(seq));
         }
+
         if self.unacked.is_empty() && self.unacked.capacity() > IDLE_CAPACITY {
             self.unacked = VecDeque::new();
         }
@@ -708,14 +752,15 @@ impl Outbox {
         self.replies = None;
         self.drop_queued_calls();
         self.drop_stored();
+
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
-            let stays = !push
-                .ticket
-                .take()
-                .is_some_and(|(ticket, _)| ticket.withdraw())
-                || push.tail.is_shared();
-            let stays = stays && !push.tail.is_volatile();
+            let is_withdrawn = match push.ticket.take() {
+                Some((ticket, _)) => ticket.withdraw(),
+                None => false,
+            };
+
+            let stays = (!is_withdrawn || push.tail.is_shared()) && !push.tail.is_volatile();
             if !stays {
                 queued.remove(push);
             }
@@ -736,19 +781,3 @@ pub(crate) fn settle(ticket: Option<(Ticket, Ack)>, status: TargetStatus) {
         });
     }
 }
-
-mod burst;
-mod calls;
-mod phase;
-mod registration;
-mod replies;
-mod resumption;
-mod streams;
-#[cfg(test)]
-mod tests;
-mod undeliverable;
-pub(crate) use burst::{Burst, InFlightPushes, OutgoingPush};
-pub(crate) use calls::AnswerReceipt;
-pub(crate) use registration::{ConnectionGrant, GrantNotice};
-pub(crate) use resumption::ResumePosition;
-pub(crate) use undeliverable::{DroppedMessage, is_rejection};

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use switchboard_directory::scope;
 use switchboard_wire::delivery::Message;
 
-use super::handle::ClientKind;
+use super::client_kind::ClientKind;
 
 /// Message with its encodings.
 #[derive(Debug)]

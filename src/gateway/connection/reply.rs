@@ -6,17 +6,16 @@ use serde_json::value::RawValue;
 use switchboard_directory::Revision;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 
-use super::handle::Handle;
-
 /// Memory of a text beside its bytes: its pointer, and the header of its allocation.
 const TEXT_OVERHEAD: usize = 32;
 
 /// Reason for which the gateway refuses a request about topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SubscriptionError {
-    code: &'static str,
-    why: String,
-    temporary: bool,
+    pub(crate) code: &'static str,
+    pub(crate) why: String,
+    /// Whether a later attempt may succeed.
+    pub(crate) temporary: bool,
 }
 
 impl SubscriptionError {
@@ -28,7 +27,7 @@ impl SubscriptionError {
         }
     }
 
-    pub(crate) fn for_now(code: &'static str, why: &str) -> Self {
+    pub(crate) fn temporary(code: &'static str, why: &str) -> Self {
         Self {
             temporary: true,
             ..Self::new(code, why)
@@ -36,19 +35,16 @@ impl SubscriptionError {
     }
 
     /// The connection would exceed its limit of subscriptions.
-    pub(crate) fn too_many(handle: &Handle) -> Self {
+    pub(crate) fn too_many(max: usize) -> Self {
         Self::new(
             "limit",
-            format!(
-                "a connection has at most {} subscriptions",
-                handle.exceeds_subscriptions()
-            ),
+            format!("a connection has at most {max} subscriptions"),
         )
     }
 
     /// The request needs a connection id, and the directory has granted none yet.
     pub(crate) fn too_early() -> Self {
-        Self::for_now(
+        Self::temporary(
             "too_early",
             "the connection is not registered yet; wait for its welcome",
         )
@@ -56,7 +52,7 @@ impl SubscriptionError {
 
     /// Too many subscriptions wait for the directory.
     pub(crate) fn overloaded() -> Self {
-        Self::for_now(
+        Self::temporary(
             "overloaded",
             "too many subscriptions are under way on this gateway; try again",
         )
@@ -64,7 +60,7 @@ impl SubscriptionError {
 
     /// The directory did not decide in time.
     pub(crate) fn no_leader() -> Self {
-        Self::for_now(
+        Self::temporary(
             "unavailable",
             "the directory did not confirm the subscription in time; try again",
         )
@@ -72,7 +68,7 @@ impl SubscriptionError {
 
     /// The app of the client has its share of the topics with presence.
     pub(crate) fn too_much_presence() -> Self {
-        Self::for_now(
+        Self::temporary(
             "limit",
             "this gateway has reached its limit of topics with presence; subscribe without presence",
         )
@@ -80,15 +76,10 @@ impl SubscriptionError {
 
     /// The gateway has reached the limit of topics that the directory accepts from one gateway.
     pub(crate) fn too_many_topics() -> Self {
-        Self::for_now(
+        Self::temporary(
             "limit",
             "this gateway has reached its limit of topics; try another one",
         )
-    }
-
-    /// Returns the error code, the message, and whether a later attempt may succeed.
-    pub(crate) fn into_parts(self) -> (&'static str, String, bool) {
-        (self.code, self.why, self.temporary)
     }
 }
 

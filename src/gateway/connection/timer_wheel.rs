@@ -56,11 +56,13 @@ impl TimerWheel {
                 if state.done >= now {
                     return;
                 }
+
                 // After a stall of more than one turn every slot is due once.
                 state.done = (state.done + 1).max(now.saturating_sub(SLOTS));
                 let slot = slot_of(state.done);
                 std::mem::take(&mut state.slots[slot])
             };
+
             for handle in due {
                 if let Some(due_ms) = handle.check_timeouts(now_ms) {
                     self.place(handle, due_ms);

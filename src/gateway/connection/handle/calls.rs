@@ -39,6 +39,7 @@ impl Handle {
                 outbox.call(epoch, tail, self.context.outbox_limits)
             }
         });
+
         match queued {
             Ok(_) => self.wake(),
             Err(Obstacle::Busy) => self.context.metrics.limit_exceeded("open_calls"),

@@ -10,13 +10,14 @@ use switchboard_wire::recovery::{ClientState, KeyedMessage, Missed};
 use tokio::time::Instant;
 
 use super::{ConnectionContext, Handle, Outbox};
+use crate::connection::buffer_limits::BufferLimits;
 use crate::connection::close_reason::CloseReason;
-use crate::connection::outbox::{BufferLimits, DroppedMessage, ResumePosition};
+use crate::connection::outbox::{DroppedMessage, ResumePosition};
 use crate::recovery::idempotency::KeyedMessages;
 
 /// Limits of a connected client's sent messages while replay buffers are scarce. They cover the
 /// messages on their way in a drain.
-const SCARCE: BufferLimits = BufferLimits {
+const SCARCE_REPLAY_LIMITS: BufferLimits = BufferLimits {
     messages: 256,
     bytes: 256 << 10,
 };
@@ -35,12 +36,13 @@ impl ConnectionContext {
     /// Limits of one client's replay buffer now: one message at most while all buffers together are
     /// too large.
     fn current_replay_limits(&self) -> BufferLimits {
-        match self.replay_bytes() > self.replay_bytes_max {
-            true => BufferLimits {
-                messages: self.replay_limits.messages.min(1),
-                bytes: 0,
-            },
-            false => self.replay_limits,
+        if self.replay_bytes() <= self.replay_bytes_max {
+            return self.replay_limits;
+        }
+
+        BufferLimits {
+            messages: self.replay_limits.messages.min(1),
+            bytes: 0,
         }
     }
 
@@ -70,13 +72,14 @@ impl Handle {
     /// Limits of the replay buffer while the client is connected. Most of these clients have their
     /// messages, so half of the gateway's budget is reserved for detached ones.
     pub(super) fn sent_limits(&self) -> BufferLimits {
-        let BufferLimits { messages, bytes } = self.replay_limits();
-        match self.context.replay_bytes() > self.context.replay_bytes_max / 2 {
-            true => BufferLimits {
-                messages: messages.min(SCARCE.messages),
-                bytes: bytes.min(SCARCE.bytes),
-            },
-            false => BufferLimits { messages, bytes },
+        let limits = self.replay_limits();
+        if self.context.replay_bytes() <= self.context.replay_bytes_max / 2 {
+            return limits;
+        }
+
+        BufferLimits {
+            messages: limits.messages.min(SCARCE_REPLAY_LIMITS.messages),
+            bytes: limits.bytes.min(SCARCE_REPLAY_LIMITS.bytes),
         }
     }
 
@@ -141,10 +144,11 @@ impl Handle {
     /// and closes this connection.
     pub(crate) fn hand_over(&self, seq: u64) -> (Missed, ClientState) {
         self.close(if self.is_drained() {
-            CloseReason::overtaken()
+            CloseReason::superseded_in_drain()
         } else {
             CloseReason::resumed()
         });
+
         let now_ms = self.context.now_ms();
         let (missed, state, dropped) = self.change(|outbox| {
             let mut state = outbox.client_state(now_ms);
@@ -154,6 +158,7 @@ impl Handle {
             state.keyed = self.with_keyed(|keyed, now| keyed.hand_over(self.serial(), now));
             (missed, state, dropped)
         });
+
         self.note_dropped(dropped);
         (missed, state)
     }
@@ -172,7 +177,10 @@ impl Handle {
         else {
             return;
         };
-        let (id, bytes, attempts) = (message.id(), message.bytes(), message.attempt());
+
+        let id = message.id();
+        let bytes = message.bytes();
+        let attempts = message.attempt();
         let serial = self.serial();
         tracing::warn!(
             id,
@@ -200,7 +208,10 @@ impl Handle {
     /// connection, so that the client learns of the gap. A client that has started over here misses
     /// nothing.
     pub(crate) fn close_for_gap(&self) -> bool {
-        !self.outbox().is_resumed() || self.start_over()
+        if !self.outbox().is_resumed() {
+            return true;
+        }
+        self.start_over()
     }
 
     /// Applies `record_gap` and closes the connection, so that the client learns of the gap.
@@ -237,14 +248,14 @@ impl Handle {
     /// Ends a resume: the client continues at this position, and gets the missed messages next.
     /// `earlier` has the keyed messages of its old connection.
     pub(crate) fn resume(&self, start: ResumePosition, missed: Missed, earlier: Vec<KeyedMessage>) {
-        missed
-            .tails
-            .iter()
-            .for_each(|tail| self.context.charge(tail));
+        for tail in &missed.tails {
+            self.context.charge(tail);
+        }
+
         self.change(|outbox| {
             let limits = &self.context.key_limits;
             let inheritance = self.with_keyed(|keyed, now| {
-                keyed.inherit(self.serial(), (earlier, &missed), now, limits)
+                keyed.inherit(self.serial(), earlier, &missed, now, limits)
             });
             outbox.resume(start, missed);
             outbox.inherit(inheritance);
@@ -256,13 +267,7 @@ impl Handle {
     fn with_keyed<T>(&self, change: impl FnOnce(&mut KeyedMessages, Instant) -> T) -> T {
         let now = Instant::now();
         let mut of_apps = self.context.keyed.lock();
-        change(
-            of_apps.of(
-                scope::app_of(&self.client.user),
-                now,
-                &self.context.key_limits,
-            ),
-            now,
-        )
+        let app = scope::app_of(&self.client.user);
+        change(of_apps.of(app, now, &self.context.key_limits), now)
     }
 }

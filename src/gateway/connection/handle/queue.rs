@@ -5,8 +5,9 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{Ack, TargetStatus};
 
 use super::ConnectionContext;
+use crate::connection::buffer_limits::BufferLimits;
 use crate::connection::close_reason::CloseReason;
-use crate::connection::outbox::{self, BufferLimits, EnqueueOutcome, Outbox, PushContent};
+use crate::connection::outbox::{self, EnqueueOutcome, Outbox, PushContent};
 use crate::delivery_results::Ticket;
 
 /// Outbox of a client while messages are added to it.
@@ -59,6 +60,7 @@ impl<'a> OutboxWriter<'a> {
             outbox::settle(ticket, TargetStatus::Fenced);
             return TargetStatus::Fenced;
         }
+
         let bytes = self
             .context
             .outbox_bytes_max(self.user, self.outbox.bytes() + content.tail.bytes());
@@ -66,6 +68,7 @@ impl<'a> OutboxWriter<'a> {
             bytes,
             ..self.context.outbox_limits
         };
+
         match self.outbox.push(self.epoch, content, ticket, limits) {
             EnqueueOutcome::Queued => TargetStatus::Written,
             // The sender has asked for this, so it is no failure.

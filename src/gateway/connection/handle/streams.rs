@@ -9,7 +9,7 @@ use switchboard_wire::stored::Position;
 
 use super::Handle;
 use crate::recovery::cursors::{
-    Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice,
+    Check, CheckResult, Cursors, Need, Request, Start, StreamNotice, StreamOpening,
 };
 use crate::transport::labels::StreamKey;
 
@@ -71,20 +71,23 @@ impl Handle {
     }
 
     /// Begins the first streams. They go on with the first answers, after the `welcome`.
-    pub(crate) fn open_first_streams(&self, openings: Vec<Opening>) {
+    pub(crate) fn open_first_streams(&self, openings: Vec<StreamOpening>) {
         let mut outbox = self.outbox();
-        openings
-            .into_iter()
-            .for_each(|opening| outbox.cursors().open(opening, Request::CONNECT));
-        outbox
-            .cursors
-            .iter_mut()
-            .for_each(|cursors| cursors.confirm(Request::CONNECT));
+        for opening in openings {
+            outbox.cursors().open(opening, Request::CONNECT);
+        }
+
+        if let Some(cursors) = &mut outbox.cursors {
+            cursors.confirm(Request::CONNECT);
+        }
     }
 
     /// Begins further streams. They rest until the returned request is confirmed.
-    pub(crate) fn open_streams(&self, openings: Vec<Opening>) -> Option<Request> {
-        (!openings.is_empty()).then(|| self.outbox().cursors().open_all(openings))
+    pub(crate) fn open_streams(&self, openings: Vec<StreamOpening>) -> Option<Request> {
+        if openings.is_empty() {
+            return None;
+        }
+        Some(self.outbox().cursors().open_all(openings))
     }
 
     /// Lets the streams of a request go on after the queued answers. Those of a refused
@@ -99,9 +102,9 @@ impl Handle {
     /// Ends the streams of topics with these stored names.
     pub(crate) fn close_streams(&self, topics: &[Arc<str>]) {
         self.with_cursors(|cursors| {
-            topics
-                .iter()
-                .for_each(|topic| cursors.close(scope::bare(topic)))
+            for topic in topics {
+                cursors.close(scope::bare(topic));
+            }
         });
     }
 
@@ -127,7 +130,7 @@ impl Handle {
     }
 
     /// Applies the answer to a check. The caller writes the returned notices before any push.
-    pub(crate) fn apply(&self, check: &Check, finding: Finding) -> Vec<StreamNotice> {
+    pub(crate) fn apply(&self, check: &Check, finding: CheckResult) -> Vec<StreamNotice> {
         let notices = self.change(|outbox| outbox.apply(check, finding));
         self.wake();
         notices
@@ -146,8 +149,11 @@ impl Handle {
 
     /// Takes over the streams of a handle that was never welcomed.
     pub(super) fn inherit_streams(&self, refused: &Self) {
-        let (mut from, mut to) = (refused.outbox(), self.outbox());
-        (to.follows_all, to.cursors) = (from.follows_all, from.cursors.take());
+        let mut from = refused.outbox();
+        let mut to = self.outbox();
+
+        to.follows_all = from.follows_all;
+        to.cursors = from.cursors.take();
         to.has_unknown_topics = from.has_unknown_topics;
     }
 

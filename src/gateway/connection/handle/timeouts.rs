@@ -24,16 +24,19 @@ impl Handle {
         if let Liveness::OneWay { lifetime_ms } = self.heartbeat.liveness {
             self.age(now_ms, lifetime_ms.into());
         }
+
         let mut outbox = self.outbox();
         if outbox.is_ending() {
             return None;
         }
+
         let expires_ms = self.permissions.expires_ms(now_ms);
         if now_ms >= expires_ms {
             drop(outbox);
             self.close(CloseCode::TokenExpired);
             return None;
         }
+
         let is_served = self.serves(&outbox);
         let is_unread = !is_served
             || outbox.is_resuming()
@@ -47,8 +50,9 @@ impl Handle {
         if !is_served {
             return Some(expires_ms.min(now_ms + RECHECK_MS));
         }
+
         let timing = self.heartbeat.timing(self.context.heartbeat);
-        let silent_ms = self.heartbeat.over_ms(timing);
+        let silent_ms = self.heartbeat.silence_deadline_ms(timing);
         let register_ms = match (outbox.grant(), outbox.pending_ms()) {
             (Some(_), _) => u64::MAX,
             (None, Some(since_ms)) => since_ms + self.context.pending_wait_ms,
@@ -56,6 +60,7 @@ impl Handle {
         };
         let has_calls_to_finish = outbox.postpone_drain_for_calls(now_ms + RECHECK_MS);
         let drain_ms = outbox.drain_close_ms().unwrap_or(u64::MAX);
+
         let over = [
             (silent_ms, CloseCode::NoPong),
             (register_ms, CloseCode::Overloaded),
@@ -69,18 +74,20 @@ impl Handle {
             });
             return None;
         }
+
         let (pings, ping_ms) = self.heartbeat.beat(now_ms, timing);
         if pings.is_any() {
             outbox.ping(pings);
             self.wake();
         }
+
         let recheck_ms = if outbox.grant().is_some() && !has_calls_to_finish {
             u64::MAX
         } else {
             now_ms + RECHECK_MS
         };
         // A ping can start the time for an answer.
-        let silent_ms = self.heartbeat.over_ms(timing);
+        let silent_ms = self.heartbeat.silence_deadline_ms(timing);
         Some(
             ping_ms
                 .min(silent_ms)
@@ -111,6 +118,7 @@ impl Handle {
     fn age(&self, now_ms: u64, lifetime_ms: u64) {
         let age_ms = self.context.heartbeat.silence_ms + self.context.resume_window_ms;
         self.change(|outbox| outbox.free_aged(now_ms, age_ms));
+
         if now_ms >= self.opened_ms.get() + lifetime_ms && !self.may_be_shut_out(now_ms) {
             let why = "a stream that only receives has a limited lifetime; reconnect to resume";
             self.close(CloseReason::because(CloseCode::Drain, why.to_owned()));
@@ -147,11 +155,11 @@ impl Handle {
         if !self.kind.can().answer_probes {
             return !self.is_ending();
         }
-        !self.is_one_way()
-            && deadline
-                .limit(self.probe())
-                .await
-                .is_ok_and(|answered| answered.is_ok())
+        if self.is_one_way() {
+            return false;
+        }
+
+        matches!(deadline.limit(self.probe()).await, Ok(Ok(())))
     }
 
     /// Records that the client is there now: it has answered a control ping, or has taken more of a

@@ -41,12 +41,14 @@ impl Handle {
     /// Only clients of our protocol keep decisions, because only they resume.
     pub(crate) fn decide(&self, topics: &[Arc<str>], decision: Option<TopicDecision>) -> bool {
         let mut outbox = self.outbox();
-        for topic in topics.iter().filter(|_| self.kind.can().hear_of_topics) {
+        if self.kind.can().hear_of_topics {
             // As many as the client can have topics, and as many that it has lost.
-            outbox
-                .decisions
-                .set(topic, decision, 2 * self.subscriptions_max());
+            let decisions_max = 2 * self.subscriptions_max();
+            for topic in topics {
+                outbox.decisions.set(topic, decision, decisions_max);
+            }
         }
+
         outbox.may_resume()
     }
 }

@@ -25,12 +25,20 @@ pub(crate) struct OutgoingPush<'a> {
     pub(crate) is_call: bool,
 }
 
+/// Ticket of a push that is being written.
+#[derive(Debug)]
+pub(super) struct InFlightTicket {
+    pub(super) seq: u64,
+    pub(super) ticket: Ticket,
+    pub(super) ack: Ack,
+}
+
 /// Pushes that are being written, and their tickets.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightPushes {
     pub(super) messages: usize,
     pub(super) bytes: usize,
-    pub(super) tickets: Vec<(u64, Ticket, Ack)>,
+    pub(super) tickets: Vec<InFlightTicket>,
 }
 
 impl InFlightPushes {
@@ -40,9 +48,9 @@ impl InFlightPushes {
 
     /// Makes `written` the final status, for a client that can't acknowledge.
     pub(crate) fn expect_no_acks(&mut self) {
-        self.tickets
-            .iter_mut()
-            .for_each(|(_, _, ack)| *ack = Ack::Written);
+        for in_flight in &mut self.tickets {
+            in_flight.ack = Ack::Written;
+        }
     }
 }
 
@@ -65,17 +73,12 @@ pub(crate) struct Burst {
 impl Burst {
     /// Burst with nothing to write.
     pub(crate) fn new(framing: Framing) -> Self {
-        let (frames, sent, pings) = (
-            Frames::new(framing),
-            InFlightPushes::default(),
-            Pings::default(),
-        );
         Self {
             grant_notice: None,
             replies: Vec::new(),
-            frames,
-            sent,
-            pings,
+            frames: Frames::new(framing),
+            sent: InFlightPushes::default(),
+            pings: Pings::default(),
             goodbye: None,
             close_reason: None,
         }

@@ -77,11 +77,12 @@ impl Outbox {
             .calls
             .as_ref()
             .is_some_and(|calls| !calls.open.is_empty());
-        self.drain
-            .as_mut()
-            .filter(|_| is_busy)
-            .map(|drain| drain.postpone(from_ms))
-            .is_some()
+
+        if is_busy && let Some(drain) = &mut self.drain {
+            drain.postpone(from_ms);
+            return true;
+        }
+        false
     }
 
     /// Queues a call. Calls get half of the `limits`, so that they alone make no client a slow one.
@@ -97,18 +98,18 @@ impl Outbox {
             origin: Origin::Call,
             ..Push::without_ticket(Arc::new(tail))
         };
-        let (queued, half) = (
-            self.queued.plus(&push),
-            BufferLimits {
-                messages: limits.messages / 2,
-                bytes: limits.bytes / 2,
-            },
-        );
+
+        let queued = self.queued.plus(&push);
+        let half = BufferLimits {
+            messages: limits.messages / 2,
+            bytes: limits.bytes / 2,
+        };
         let is_full = calls.open.len() >= OPEN_CALLS_MAX.get()
             || (queued.messages > 1 && queued.exceeds(half));
         if is_full || calls.open.contains_key(push.tail.id()) {
             return Err(Obstacle::Busy);
         }
+
         let (outcome, receiver) = oneshot::channel();
         calls.open.insert(
             push.tail.id().into(),
@@ -128,11 +129,12 @@ impl Outbox {
             .as_mut()
             .expect("only a client that takes calls gets one");
         calls.answers_due = (calls.answers_due + 1).min(2 * OPEN_CALLS_MAX.get());
-        calls
+
+        let call = calls
             .open
             .get_mut(push.tail.id())
-            .expect("a call leaves the queue when it ends")
-            .is_queued = false;
+            .expect("a call leaves the queue when it ends");
+        call.is_queued = false;
     }
 
     /// Ends a call with the answer of its client.
@@ -143,12 +145,16 @@ impl Outbox {
                 was_due: false,
             };
         };
+
         let receipt = AnswerReceipt {
             is_taken: calls.open.get(id).is_some_and(|call| !call.is_queued),
             was_due: calls.answers_due > 0,
         };
+
         calls.answers_due = calls.answers_due.saturating_sub(1);
-        if let Some(call) = receipt.is_taken.then(|| calls.open.remove(id)).flatten() {
+        if receipt.is_taken
+            && let Some(call) = calls.open.remove(id)
+        {
             call.end(CallOutcome::Answered(answer));
         }
         receipt
@@ -159,6 +165,7 @@ impl Outbox {
         let Some(call) = self.calls.as_mut().and_then(|calls| calls.open.remove(id)) else {
             return;
         };
+
         if call.is_queued {
             self.remove_calls(|tail| tail.id() == id);
             call.end(Obstacle::Stalled);
@@ -176,21 +183,22 @@ impl Outbox {
     /// Ends the calls in the queue, so that their senders can find the client elsewhere.
     pub(super) fn drop_queued_calls(&mut self) {
         let Some(calls) = &mut self.calls else { return };
-        calls
-            .open
-            .extract_if(.., |_, call| call.is_queued)
-            .for_each(|(_, call)| call.end(Obstacle::Gone));
+
+        for (_, call) in calls.open.extract_if(.., |_, call| call.is_queued) {
+            call.end(Obstacle::Gone);
+        }
         self.remove_calls(|_| true);
     }
 
     /// Ends the calls that a stopped socket can't answer.
     pub(super) fn end_calls(&mut self) {
-        let open = self
-            .calls
-            .take()
-            .into_iter()
-            .flat_map(|calls| calls.open.into_values());
-        open.for_each(|call| call.end(Interruption::Disconnected));
+        let Some(calls) = self.calls.take() else {
+            return;
+        };
+
+        for call in calls.open.into_values() {
+            call.end(Interruption::Disconnected);
+        }
     }
 
     fn remove_calls(&mut self, is_meant: impl Fn(&PushTail) -> bool) {

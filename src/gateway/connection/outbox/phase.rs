@@ -111,7 +111,11 @@ impl DrainNotice {
 
     /// Returns the content of the `goodbye` frame once.
     pub(super) fn take_goodbye(&mut self) -> Option<CloseReason> {
-        let is_due = !std::mem::replace(&mut self.is_sent, true);
-        is_due.then(|| self.reason.clone())
+        if self.is_sent {
+            return None;
+        }
+
+        self.is_sent = true;
+        Some(self.reason.clone())
     }
 }

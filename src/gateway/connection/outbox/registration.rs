@@ -123,10 +123,8 @@ impl Registration {
     /// Records that the connection waits for its place; repeated or after the grant, this does
     /// nothing.
     pub(super) fn set_pending(&mut self, epoch: Epoch, now_ms: u64) {
-        if let Some(request) = self
-            .request
-            .as_mut()
-            .filter(|request| request.epoch == epoch)
+        if let Some(request) = &mut self.request
+            && request.epoch == epoch
         {
             request.pending_ms.get_or_insert(now_ms);
         }
@@ -145,6 +143,7 @@ impl Registration {
         if !self.is_requested_in(grant.epoch) {
             return false;
         }
+
         let former = match self.grant {
             LastGrant::Missing => None,
             LastGrant::Unannounced(notice) => notice.former,

@@ -20,18 +20,18 @@ pub(super) struct Replies {
     answers: Vec<Reply>,
     answer_bytes: usize,
     /// Each topic once. A topic keeps its place when it gets news, so that all have their turn.
-    presence: VecDeque<(Arc<str>, Backlog)>,
+    presence: VecDeque<(Arc<str>, PresenceBacklog)>,
     change_bytes: usize,
 }
 
 /// Presence of one topic that its viewer lacks.
 #[derive(Debug)]
-enum Backlog {
+enum PresenceBacklog {
     Changes(Vec<Reply>),
     State(Arc<PresenceFrame>),
 }
 
-impl Backlog {
+impl PresenceBacklog {
     fn change_bytes(&self) -> usize {
         match self {
             Self::Changes(changes) => changes.iter().map(Reply::memory_bytes).sum(),
@@ -54,7 +54,7 @@ impl Replies {
             .position(|(queued, _)| queued == topic)
             .unwrap_or_else(|| {
                 self.presence
-                    .push_back((Arc::clone(topic), Backlog::Changes(Vec::new())));
+                    .push_back((Arc::clone(topic), PresenceBacklog::Changes(Vec::new())));
                 self.presence.len() - 1
             });
         let (_, backlog) = &mut self.presence[place];
@@ -64,13 +64,13 @@ impl Replies {
             self.change_bytes == 0 || self.change_bytes + change.memory_bytes() <= bytes_max
         };
         if let Some(change) = change.filter(fits)
-            && let Backlog::Changes(changes) = backlog
+            && let PresenceBacklog::Changes(changes) = backlog
         {
             self.change_bytes += change.memory_bytes();
             changes.push(change);
         } else {
             self.change_bytes -= backlog.change_bytes();
-            *backlog = Backlog::State(Arc::clone(state));
+            *backlog = PresenceBacklog::State(Arc::clone(state));
         }
     }
 
@@ -86,8 +86,8 @@ impl Replies {
             let first = due.len();
             self.change_bytes -= backlog.change_bytes();
             match backlog {
-                Backlog::Changes(changes) => due.extend(changes),
-                Backlog::State(state) => due.push(Reply::Notice(Notice::Presence(state))),
+                PresenceBacklog::Changes(changes) => due.extend(changes),
+                PresenceBacklog::State(state) => due.push(Reply::Notice(Notice::Presence(state))),
             }
             bytes += due[first..].iter().map(Reply::bytes).sum::<usize>();
         }
@@ -111,9 +111,11 @@ impl Outbox {
                     || (self.is_stalled()
                         && replies.answer_bytes + reply.memory_bytes() > limits.bytes)
             });
+
         if is_full {
             self.close(CloseReason::slow(limits));
         }
+
         self.add_reply(reply);
         is_full
     }
@@ -123,6 +125,7 @@ impl Outbox {
         if self.is_ending() {
             return;
         }
+
         // The client may have more topics from this revision on.
         self.since = self.since.max(reply.revision().unwrap_or_default());
 
@@ -136,7 +139,8 @@ impl Outbox {
     pub(crate) fn show_presence(
         &mut self,
         topic: &Arc<str>,
-        (change, state): (Option<&Arc<str>>, &Arc<PresenceFrame>),
+        change: Option<&Arc<str>>,
+        state: &Arc<PresenceFrame>,
         limits: BufferLimits,
     ) {
         if !self.is_ending() {
@@ -172,12 +176,14 @@ impl Outbox {
 
     /// Takes the replies of the next burst.
     pub(super) fn take_replies(&mut self, bytes_max: usize) -> Vec<Reply> {
-        let due = self
-            .replies
-            .as_mut()
-            .map(|replies| replies.take(bytes_max))
-            .unwrap_or_default();
-        self.replies.take_if(|replies| replies.presence.is_empty());
+        let Some(replies) = &mut self.replies else {
+            return Vec::new();
+        };
+
+        let due = replies.take(bytes_max);
+        if replies.presence.is_empty() {
+            self.replies = None;
+        }
         due
     }
 }
@@ -197,7 +203,7 @@ mod tests {
         let text = format!("state {topic}{number}");
         let state = PresenceFrame::new(5000, move || text);
         let change = format!("{:400}", format!("change {topic}{number}")).into();
-        outbox.show_presence(&topic.into(), (Some(&change), &state), LIMITS);
+        outbox.show_presence(&topic.into(), Some(&change), &state, LIMITS);
     }
 
     fn burst(outbox: &mut Outbox) -> Vec<String> {

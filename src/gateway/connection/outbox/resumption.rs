@@ -32,6 +32,22 @@ pub(crate) struct ResumePosition {
     pub(crate) known_at: Revision,
 }
 
+/// [`QueueSize`] in less memory. A replay has far less than 4 GiB.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BacklogSize {
+    messages: u32,
+    bytes: u32,
+}
+
+impl From<QueueSize> for BacklogSize {
+    fn from(size: QueueSize) -> Self {
+        Self {
+            messages: u32::try_from(size.messages).unwrap_or(u32::MAX),
+            bytes: u32::try_from(size.bytes).unwrap_or(u32::MAX),
+        }
+    }
+}
+
 /// Continuation of the client's earlier connection.
 #[derive(Debug, Default)]
 pub(super) enum Resumption {
@@ -48,7 +64,7 @@ pub(super) enum Resumption {
         /// Replayed messages. Copies of them may still arrive for this connection.
         replayed: Box<[Arc<PushTail>]>,
         /// Number and bytes of the replayed messages that are not written yet.
-        backlog: (u32, u32),
+        backlog: BacklogSize,
     },
 }
 
@@ -69,12 +85,9 @@ impl Resumption {
     pub(super) fn backlog(&self) -> QueueSize {
         match *self {
             Self::None | Self::InProgress => QueueSize::default(),
-            Self::Done {
-                backlog: (messages, bytes),
-                ..
-            } => QueueSize {
-                messages: messages as usize,
-                bytes: bytes as usize,
+            Self::Done { backlog, .. } => QueueSize {
+                messages: backlog.messages as usize,
+                bytes: backlog.bytes as usize,
             },
         }
     }
@@ -84,7 +97,7 @@ impl Resumption {
         let mut left = self.backlog();
         left.subtract(messages, bytes);
         if let Self::Done { backlog, .. } = self {
-            *backlog = left.narrow();
+            *backlog = left.into();
         }
     }
 
@@ -152,6 +165,7 @@ impl Outbox {
         self.drop_unsent();
         self.end_calls();
         self.unacked = VecDeque::new();
+
         let unsent = std::mem::take(&mut self.pushes);
         self.queued = QueueSize::default();
         match until_ms {
@@ -197,12 +211,14 @@ impl Outbox {
         if self.recovers(tail) {
             return true;
         }
+
         if self.is_stopped() {
             return self
                 .replay
                 .buffer_or_new()
                 .is_some_and(|buffer| buffer.store(Arc::clone(tail), until_ms, limits));
         }
+
         // Nothing is written any more. `stop` moves pushes without a ticket into the replay buffer.
         let push = Push::without_ticket(Arc::clone(tail));
         if !self.pushes.is_empty() && self.queued.plus(&push).exceeds(limits) {
@@ -219,8 +235,10 @@ impl Outbox {
         until_ms: u64,
         limits: BufferLimits,
     ) -> bool {
-        (self.may_resume() && self.resumption.has_replayed(tail))
-            || self.store(tail, until_ms, limits)
+        if self.may_resume() && self.resumption.has_replayed(tail) {
+            return true;
+        }
+        self.store(tail, until_ms, limits)
     }
 
     /// Stores a broadcast that a client does not get now, because it is detached or about to be;
@@ -233,11 +251,14 @@ impl Outbox {
         limits: BufferLimits,
     ) -> bool {
         // A service that repeats a push with its key sends it again.
-        let is_stored = tail.is_keyed() && self.holds(tail);
-        is_stored
-            || (!self.resumption.has_replayed(tail)
-                && self.is_due(tail)
-                && self.store_or_record_gap(tail, until_ms, limits))
+        if tail.is_keyed() && self.holds(tail) {
+            return true;
+        }
+        if self.resumption.has_replayed(tail) || !self.is_due(tail) {
+            return false;
+        }
+
+        self.store_or_record_gap(tail, until_ms, limits)
     }
 
     /// Stores a message, or makes the client start over if there is no room.
@@ -251,6 +272,7 @@ impl Outbox {
         if !self.may_resume() || limits.messages == 0 || is_pointless {
             return false;
         }
+
         let is_stored = self.store(tail, until_ms, limits);
         if !is_stored {
             self.record_gap();
@@ -270,18 +292,17 @@ impl Outbox {
     /// Records that a push for a client that is detached, or about to be, was not kept. Returns
     /// `false` if the client can't resume from here.
     pub(crate) fn record_miss(&mut self) -> bool {
-        self.replay
-            .buffer_or_new()
-            .map(ReplayBuffer::record_miss)
-            .is_some()
+        if let Some(buffer) = self.replay.buffer_or_new() {
+            buffer.record_miss();
+        }
+        self.may_resume()
     }
 
     /// Records that a gateway has begun to resume the client.
     pub(crate) fn await_hand_over(&mut self) {
-        self.replay
-            .buffer_or_new()
-            .into_iter()
-            .for_each(|buffer| buffer.is_awaited = true);
+        if let Some(buffer) = self.replay.buffer_or_new() {
+            buffer.is_awaited = true;
+        }
     }
 
     /// Whether a gateway has begun to resume the client.
@@ -320,27 +341,27 @@ impl Outbox {
         };
         let mut buffer = buffer.unwrap_or_default();
         self.drop_unsent();
+
         // While the gateway had no session, broadcasts did not come here, and the client does not
         // know that.
-        if seq < self.rebound_seq
-            || self
-                .registration
-                .notice()
-                .is_some_and(|notice| !notice.is_welcome())
-        {
+        let is_rebound_unsent = self
+            .registration
+            .notice()
+            .is_some_and(|notice| !notice.is_welcome());
+        if seq < self.rebound_seq || is_rebound_unsent {
             buffer.record_gap();
         }
+
         // A client that claims more than was sent can't continue, and its replay buffer is freed,
         // too.
         let missing = self.last_seq.checked_sub(seq).unwrap_or(u64::MAX);
-        let (since, known_at) = (self.since, self.resumption.known_at());
-        let before = self.resumption.take_replayed().into_vec();
         let mut missed = Missed {
-            since,
-            known_at,
-            before,
+            since: self.since,
+            known_at: self.resumption.known_at(),
+            before: self.resumption.take_replayed().into_vec(),
             ..buffer.missed(missing, now_ms)
         };
+
         for push in std::mem::take(&mut self.pushes) {
             self.queued.remove(&push);
             if missed.complete || !push.tail.is_shared() {
@@ -359,10 +380,12 @@ impl Outbox {
     pub(crate) fn resume(&mut self, start: ResumePosition, missed: Missed) {
         self.resumption = Resumption::None;
         let Some(grant) = self.grant() else { return };
+
         self.last_seq = start.seq;
         if start != ResumePosition::default() {
             self.since = start.since;
         }
+
         let Missed {
             tails: missed,
             before,
@@ -375,27 +398,25 @@ impl Outbox {
             .chain(before)
             .take(REPLAYED_MAX.get())
             .collect();
+
         let mut backlog = QueueSize::default();
         // Pushes to the user during the resume may have arrived at both connections.
         let mut here = std::mem::take(&mut self.pushes);
         for tail in missed {
-            let twice = here
-                .iter()
-                .position(|push| push.tail.id() == tail.id())
-                .and_then(|at| here.remove(at));
-            let ticket = twice.and_then(|push| {
-                self.queued.remove(&push);
-                push.ticket
-            });
+            let mut ticket = None;
+            if let Some(at) = here.iter().position(|push| push.tail.id() == tail.id())
+                && let Some(duplicate) = here.remove(at)
+            {
+                self.queued.remove(&duplicate);
+                ticket = duplicate.ticket;
+            }
+
             // The replayed copy counts: it names earlier attempts, or says that the message was
             // dropped.
-            let ticket = match tail.is_notice() {
-                true => {
-                    settle(ticket, TargetStatus::Refused);
-                    None
-                }
-                false => ticket,
-            };
+            if tail.is_notice() {
+                settle(ticket.take(), TargetStatus::Refused);
+            }
+
             let push = Push {
                 epoch: grant.epoch,
                 ticket,
@@ -404,11 +425,13 @@ impl Outbox {
             backlog = backlog.plus(&push);
             self.append(push);
         }
+
         self.resumption = Resumption::Done {
             known_at: start.known_at,
             replayed,
-            backlog: backlog.narrow(),
+            backlog: backlog.into(),
         };
+
         for push in here {
             if self.is_due(&push.tail) {
                 self.pushes.push_back(push);
@@ -420,13 +443,12 @@ impl Outbox {
     }
 
     /// Applies the keyed messages of the old connection to the queue after a resume.
-    pub(crate) fn inherit(
-        &mut self,
-        Inheritance {
+    pub(crate) fn inherit(&mut self, inheritance: Inheritance) {
+        let Inheritance {
             mut replayed,
             repeated,
-        }: Inheritance,
-    ) {
+        } = inheritance;
+
         for mut push in std::mem::take(&mut self.pushes) {
             let id = push.tail.is_keyed().then(|| id_digest(push.tail.id()));
             if let Some(first) = id.and_then(|id| repeated.get(&id)) {
@@ -462,10 +484,12 @@ impl Outbox {
         let Some(resolved) = tail.resolved().filter(|resolved| *resolved < known_at) else {
             return true;
         };
+
         // The cursor drops a second copy, and fetches a lost one.
         if self.recovers(tail) {
             return true;
         }
+
         if resolved < self.since {
             self.record_gap();
             self.close(CloseReason::broadcast_lost());
@@ -475,11 +499,9 @@ impl Outbox {
 
     /// Whether the client gets this message at its next resume.
     fn holds(&self, tail: &PushTail) -> bool {
-        self.pushes
-            .iter()
-            .rev()
-            .take(REPLAYED_MAX.get())
-            .any(|push| push.tail.id() == tail.id())
+        let mut newest = self.pushes.iter().rev().take(REPLAYED_MAX.get());
+        let is_queued = newest.any(|push| push.tail.id() == tail.id());
+        is_queued
             || self
                 .replay
                 .buffer()
@@ -496,11 +518,12 @@ impl Outbox {
         if !self.resumption.has_replayed(tail) {
             return Some(ticket);
         }
-        match self
+
+        let replayed = self
             .pushes
             .iter_mut()
-            .find(|push| push.ticket.is_none() && push.tail.id() == tail.id())
-        {
+            .find(|push| push.ticket.is_none() && push.tail.id() == tail.id());
+        match replayed {
             Some(push) => push.ticket = ticket,
             None => settle(ticket, TargetStatus::Written),
         }

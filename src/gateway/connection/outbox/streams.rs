@@ -3,7 +3,7 @@
 use switchboard_wire::client::PushTail;
 
 use super::{Origin, Outbox, Push};
-use crate::recovery::cursors::{Check, Cursors, Finding, INBOX, StreamNotice};
+use crate::recovery::cursors::{Check, CheckResult, Cursors, INBOX, StreamNotice};
 
 impl Outbox {
     /// Cursors of the client. The first stream creates them.
@@ -13,12 +13,11 @@ impl Outbox {
 
     /// Whether the client gets this message from the store if it misses it here.
     pub(crate) fn recovers(&self, tail: &PushTail) -> bool {
-        let has = |(topic, _): (Option<&str>, _)| {
-            self.cursors
-                .as_ref()
-                .is_some_and(|of| of.has(topic.unwrap_or(INBOX)))
+        let Some(cursors) = &self.cursors else {
+            return false;
         };
-        self.cursors.is_some() && tail.stored().is_some_and(has)
+        tail.stored()
+            .is_some_and(|(topic, _)| cursors.has(topic.unwrap_or(INBOX)))
     }
 
     /// Returns a message that has left the queue, if it is to be written now.
@@ -26,25 +25,29 @@ impl Outbox {
         if self.cursors.is_none() && !(self.follows_all && push.tail.stored().is_some()) {
             return Some(push);
         }
+
         self.queued.remove(&push);
         let follows_all = self.follows_all;
         let passage = self.cursors().pass(push, follows_all);
-        passage
-            .successor
-            .into_iter()
-            .for_each(|next| self.prepend(next));
-        passage
-            .due
-            .inspect(|due| self.queued = self.queued.plus(due))
+        if let Some(next) = passage.successor {
+            self.prepend(next);
+        }
+
+        let due = passage.due?;
+        self.queued = self.queued.plus(&due);
+        Some(due)
     }
 
     /// Applies the answer to a check, and returns the notices that precede the queued messages.
-    pub(crate) fn apply(&mut self, check: &Check, finding: Finding) -> Vec<StreamNotice> {
+    pub(crate) fn apply(&mut self, check: &Check, finding: CheckResult) -> Vec<StreamNotice> {
         if self.is_ending() {
             return Vec::new();
         }
+
         let (notices, pushes) = self.cursors().apply(check, finding);
-        pushes.into_iter().rev().for_each(|push| self.prepend(push));
+        for push in pushes.into_iter().rev() {
+            self.prepend(push);
+        }
         notices
     }
 
@@ -54,10 +57,12 @@ impl Outbox {
             return;
         };
         cursors.drop_messages();
-        self.pushes
-            .iter()
-            .filter(|push| push.origin != Origin::Live)
-            .for_each(|push| self.queued.remove(push));
+
+        for push in &self.pushes {
+            if push.origin != Origin::Live {
+                self.queued.remove(push);
+            }
+        }
         self.pushes.retain(|push| push.origin == Origin::Live);
     }
 }

@@ -710,7 +710,8 @@ async fn a_push_whose_sender_has_stopped_waiting_stays_for_the_client() {
         messages: 10,
         bytes: 10_000,
     };
-    let (answers, mut outbox) = (PendingResults::new(2), granted_in(5));
+    let answers = PendingResults::new(2);
+    let mut outbox = granted_in(5);
     outbox.add(
         5,
         &named("a"),

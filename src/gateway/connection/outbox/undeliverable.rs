@@ -43,17 +43,20 @@ impl Outbox {
         if close_code != TOO_LARGE || seq == 0 {
             return None;
         }
+
         if let Some(at) = self.unacked.iter().position(|(unacked, _)| *unacked == seq)
             && let Some((_, ticket)) = self.unacked.remove(at)
         {
             ticket.settle(TargetStatus::Refused);
         }
+
         let newer = usize::try_from(self.last_seq.checked_sub(seq)?).ok()?;
         let Replay::Possible(Some(buffer)) = &mut self.replay else {
             return None;
         };
         let message = buffer.replace(newer, |message| message.dropped(close_code))?;
         self.rejection = None;
+
         Some(DroppedMessage {
             message,
             close_code,
@@ -69,16 +72,19 @@ impl Outbox {
     /// Counts another attempt for the message after `seq`, because of which the client closed its
     /// socket. Returns the message if that was the last attempt.
     pub(crate) fn count_attempt(&self, seq: u64, missed: &mut Missed) -> Option<DroppedMessage> {
-        let close_code = self
-            .rejection
-            .filter(|_| missed.complete && !self.rejects_notices())?;
-        let rejected = missed.tails.first_mut().filter(|_| seq < self.last_seq)?;
+        let close_code = self.rejection?;
+        if !missed.complete || self.rejects_notices() || seq >= self.last_seq {
+            return None;
+        }
+        let rejected = missed.tails.first_mut()?;
+
         if rejected.attempt() < ATTEMPTS_MAX
             && let Some(next) = rejected.next_attempt()
         {
             *rejected = Arc::new(next);
             return None;
         }
+
         let message = Arc::clone(rejected);
         match message.dropped(close_code) {
             Some(notice) => *rejected = Arc::new(notice),
@@ -95,7 +101,8 @@ impl Outbox {
     pub(super) fn note_size(&mut self, seq: u64, bytes: usize) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if bytes > self.largest_bytes {
-            (self.largest_seq, self.largest_bytes) = (seq, bytes);
+            self.largest_seq = seq;
+            self.largest_bytes = bytes;
         }
     }
 }
