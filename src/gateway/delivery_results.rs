@@ -69,26 +69,24 @@ impl PendingResults {
         Ticket {
             answers: Arc::clone(self),
             target,
-            otherwise: TargetStatus::Gone,
+            status_on_drop: TargetStatus::Gone,
             progress: None,
         }
     }
 
     /// Settles one target. The first status counts, and returns `true`.
     pub(super) fn settle(&self, target: usize, status: TargetStatus) -> bool {
-        let is_first = self.statuses[target].compare_exchange(
-            OPEN,
-            status as u8,
-            Ordering::SeqCst,
-            Ordering::Acquire,
-        );
-        if is_first.is_ok() && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
+        let is_first = self.statuses[target]
+            .compare_exchange(OPEN, status as u8, Ordering::SeqCst, Ordering::Acquire)
+            .is_ok();
+
+        if is_first && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.complete.notify_one();
         }
         if self.is_watched.load(Ordering::SeqCst) {
             self.complete.notify_waiters();
         }
-        is_first.is_ok()
+        is_first
     }
 
     /// Ends the wait for these targets. Open ones have timed out.
@@ -157,7 +155,7 @@ impl PendingResults {
 pub(super) struct Ticket {
     answers: Arc<PendingResults>,
     target: usize,
-    otherwise: TargetStatus,
+    status_on_drop: TargetStatus,
     /// Progress of a message that may be repeated.
     progress: Option<Arc<Progress>>,
 }
@@ -167,20 +165,19 @@ impl Ticket {
     pub(super) fn without_sender(progress: Arc<Progress>) -> Self {
         let answers = PendingResults::new(1);
         answers.expire(0..1);
-        answers.ticket(0).noting(Some(progress))
+        answers.ticket(0).with_progress(Some(progress))
     }
 
     /// Adds the progress of a message that may be repeated.
-    pub(super) fn noting(self, progress: Option<Arc<Progress>>) -> Self {
-        let mut ticket = self;
-        ticket.progress = progress;
-        ticket
+    pub(super) fn with_progress(mut self, progress: Option<Arc<Progress>>) -> Self {
+        self.progress = progress;
+        self
     }
 
     /// Settles the target.
     pub(super) fn settle(mut self, status: TargetStatus) {
         // `drop` does the rest.
-        self.otherwise = status;
+        self.status_on_drop = status;
     }
 
     /// Settles the target, with the reply of the client if there is one.
@@ -197,7 +194,7 @@ impl Ticket {
     /// Records that the message was written. A ticket that is dropped from now on means that no
     /// acknowledgement came.
     pub(super) fn await_client(&mut self) {
-        self.otherwise = TargetStatus::Timeout;
+        self.status_on_drop = TargetStatus::Timeout;
         if let Some(progress) = &self.progress {
             progress.written();
         }
@@ -227,9 +224,9 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.answers.settle(self.target, self.otherwise);
+        self.answers.settle(self.target, self.status_on_drop);
         if let Some(progress) = &self.progress {
-            progress.settle(self.otherwise);
+            progress.settle(self.status_on_drop);
         }
     }
 }
@@ -313,9 +310,11 @@ impl Progress {
             .is_ok_and(|text| text.len() > REMEMBERED_REPLY_BYTES_MAX);
         self.change(|stage| {
             if stage.status.is_none() {
-                (stage.status, stage.reply) = (Some(TargetStatus::Acked), Some(Box::new(reply)));
+                stage.status = Some(TargetStatus::Acked);
+                stage.reply = Some(Box::new(reply));
             }
         });
+
         if is_long && let Some(reply) = &mut self.stage().reply {
             **reply = Err(ReplyError::Dropped);
         }
@@ -332,6 +331,7 @@ impl Progress {
                 return;
             }
         }
+
         let reply = stage.reply(ack);
         drop(stage);
         ticket.conclude(answer.unwrap_or(TargetStatus::Timeout), reply);
@@ -340,6 +340,7 @@ impl Progress {
     fn change(&self, change: impl FnOnce(&mut Stage)) {
         let mut stage = self.stage();
         change(&mut stage);
+
         let followers = std::mem::take(&mut stage.followers);
         let (answered, waiting): (Vec<_>, _) = followers
             .into_iter()
@@ -349,6 +350,7 @@ impl Progress {
             .into_iter()
             .map(|(ticket, ack)| (ticket, stage.answer(ack), stage.reply(ack)))
             .collect();
+
         // Waiting tickets are settled without the lock.
         drop(stage);
         for (ticket, answer, reply) in answered {

@@ -28,28 +28,30 @@ pub(crate) async fn carry_out(
     reach: Duration,
     call: Call,
 ) -> CallOutcome {
-    let (
-        deadline,
-        Call {
-            to,
-            resolved,
-            message,
-            trace,
-            ..
-        },
-    ) = (Deadline::after(call.answer_within()), call);
+    let deadline = Deadline::after(call.answer_within());
+    let Call {
+        to,
+        resolved,
+        message,
+        trace,
+        ..
+    } = call;
+
     let is_granted =
         |handle: Arc<Handle>| handle.grant().is_some_and(|grant| grant.epoch == to.epoch);
     if replica.revision() < resolved && !table.get(to.serial).is_some_and(is_granted) {
         let _ = replica.reach(resolved, reach.min(deadline.left())).await;
     }
-    let (id, tail) = (message.id.clone(), PushTail::of_call(&message));
+
+    let id = message.id.clone();
+    let tail = PushTail::of_call(&message);
     // The payload is not kept for the minutes that the answer may take.
     drop(message);
+
     let outcome = match table
         .get(to.serial)
         .ok_or(Obstacle::Gone)
-        .and_then(|of| Ok((of.call(to.epoch, tail)?, of)))
+        .and_then(|handle| Ok((handle.call(to.epoch, tail)?, handle)))
     {
         Ok((mut outcome, handle)) => {
             let mut awaited = AwaitedCall {
@@ -68,16 +70,16 @@ pub(crate) async fn carry_out(
         }
         Err(obstacle) => obstacle.into(),
     };
+
     hops::handled_call(trace.as_deref(), &id, &outcome);
     outcome
 }
 
 impl AwaitedCall<'_> {
     fn cancel(&mut self, reason: &str) {
-        self.handle
-            .take()
-            .into_iter()
-            .for_each(|handle| handle.cancel_call(self.id, reason));
+        if let Some(handle) = self.handle.take() {
+            handle.cancel_call(self.id, reason);
+        }
     }
 }
 

@@ -80,7 +80,14 @@ pub(crate) struct Audience {
 /// Audiences of the latest topics in a batch. A later topic of a list leaves out exactly these
 /// clients, whoever has subscribed in between.
 #[derive(Debug, Default)]
-pub(crate) struct ListedTopics(Vec<(Arc<str>, (Subscribers, Subscribers))>);
+pub(crate) struct ListedTopics(Vec<ListedTopic>);
+
+#[derive(Debug)]
+struct ListedTopic {
+    topic: Arc<str>,
+    connected: Subscribers,
+    detached: Subscribers,
+}
 
 impl ListedTopics {
     /// Takes the clients of earlier topics out of the audience of this one.
@@ -93,13 +100,14 @@ impl ListedTopics {
         if audience.filter.except_topics.is_empty() {
             self.0.clear();
         }
+
         for earlier in &audience.filter.except_topics {
             // A long list may have come in several frames.
             let known = self
                 .0
                 .iter()
-                .find(|(listed, _)| listed == earlier)
-                .map(|(_, clients)| clients.clone());
+                .find(|listed| listed.topic == *earlier)
+                .map(|listed| (listed.connected.clone(), listed.detached.clone()));
             let (connected, detached) =
                 known.unwrap_or_else(|| sockets.table.subscriptions().of_and_detached(earlier));
             audience.served.extend(
@@ -108,12 +116,14 @@ impl ListedTopics {
                     .filter(|clients| clients.len() > 0),
             );
         }
-        self.0.extend(topic.map(|topic| {
-            (
-                Arc::clone(topic),
-                (audience.serials.clone(), audience.detached.clone()),
-            )
-        }));
+
+        if let Some(topic) = topic {
+            self.0.push(ListedTopic {
+                topic: Arc::clone(topic),
+                connected: audience.serials.clone(),
+                detached: audience.detached.clone(),
+            });
+        }
     }
 }
 
@@ -129,6 +139,7 @@ impl YieldCounter {
             return;
         }
         self.0 = 0;
+
         // Goes to the end of the queue, behind the sockets that were woken. `yield_now` would wait
         // until all of them are done, and until every other thread has run out of work and gone to
         // sleep.
@@ -163,12 +174,14 @@ impl Audience {
                 sockets.table.detached().serials(app).into(),
             ),
         };
+
         // Also in this order: a client that moves meanwhile is in one of the lists.
         let mut elsewhere = sockets
             .table
             .late_broadcasts()
-            .passed_by(message.topic.as_ref(), resolved);
+            .moved_unnoticed(message.topic.as_ref(), resolved);
         elsewhere.retain(|serial| !serials.contains(*serial) && !detached.contains(*serial));
+
         Self {
             serials,
             detached,
@@ -188,12 +201,13 @@ impl Audience {
             }),
             None => PushTail::of(&message),
         };
+
         let entry = OutgoingMessage::new(
             tail.shared(self.resolved),
             message,
             PendingResults::new(targets),
         );
-        sockets.common.charge(&entry.tail);
+        sockets.connection_context.charge(&entry.tail);
         entry
     }
 
@@ -202,49 +216,54 @@ impl Audience {
         if self.filter.devices.is_empty() && self.filter.except.is_empty() {
             return (self.serials.len() as u64, 0);
         }
-        let (mut meant, mut excepted, mut turn) = (0, 0, YieldCounter::default());
-        for serial in self.serials.from(0) {
+
+        let mut targets = 0;
+        let mut excepted = 0;
+        let mut yielder = YieldCounter::default();
+        for serial in self.serials.iter() {
             match find(sockets, serial) {
-                Some(ClientLocation::Away(handle)) if !self.means_device(&handle) => {}
-                Some(ClientLocation::Away(_)) if self.excepts(sockets, serial) => excepted += 1,
-                Some(_) => meant += 1,
+                Some(ClientLocation::Here(handle)) if !self.selects_device(&handle) => {}
+                Some(ClientLocation::Here(_)) if self.excepts(sockets, serial) => excepted += 1,
+                Some(_) => targets += 1,
                 None => {}
             }
-            turn.next().await;
+            yielder.next().await;
         }
-        (meant, excepted)
+
+        (targets, excepted)
     }
 
     /// Keeps messages for detached clients, and adds them to `queued`, which has one count per
     /// message.
     async fn keep(&self, sockets: &Sockets, entries: &[OutgoingMessage], queued: &mut [u64]) {
         for serial in self.elsewhere.iter() {
-            self.pass_by(sockets, *serial, entries);
+            self.note_late(sockets, *serial, entries);
         }
-        let mut turn = YieldCounter::default();
+
+        let mut yielder = YieldCounter::default();
         for serial in self
             .detached
-            .from(0)
+            .iter()
             .filter(|serial| !self.serials.contains(*serial))
         {
             match find(sockets, serial) {
-                Some(ClientLocation::Away(handle))
-                    if self.means_device(&handle) && !self.excepts(sockets, serial) =>
+                Some(ClientLocation::Here(handle))
+                    if self.selects_device(&handle) && !self.excepts(sockets, serial) =>
                 {
-                    self.miss(sockets, &handle, entries, queued);
+                    self.keep_missed(sockets, &handle, entries, queued);
                 }
                 Some(ClientLocation::Moved(to)) => {
-                    self.follow(sockets, (serial, to), entries, queued)
+                    self.follow(sockets, serial, to, entries, queued);
                 }
                 _ => {}
             }
-            turn.next().await;
+            yielder.next().await;
         }
     }
 
     /// Keeps messages for a client that does not get them now, because it is detached or about to
     /// be. If the client is back already, it gets them there.
-    fn miss(
+    fn keep_missed(
         &self,
         sockets: &Sockets,
         handle: &Handle,
@@ -253,16 +272,19 @@ impl Audience {
     ) {
         for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
             if message.is_volatile {
-                sockets.common.metrics.volatile_dropped();
+                sockets.connection_context.metrics.volatile_dropped();
                 continue;
             }
+
             let may_wait = message.keep_ms > 0;
             // A message with a key may have reached the client before it left.
             let is_repeated = || message.is_keyed && !sockets.remember(&message.id, handle);
-            let is_noted = match may_wait {
-                true => is_repeated() || handle.store_broadcast(tail, message.keep_ms.into()),
-                false => handle.record_miss_of(tail),
+            let is_noted = if may_wait {
+                is_repeated() || handle.store_broadcast(tail, message.keep_ms.into())
+            } else {
+                handle.record_miss_of(tail)
             };
+
             if is_noted {
                 queued[at] += u64::from(may_wait);
             } else if let Some(ClientLocation::Moved(to)) =
@@ -270,7 +292,8 @@ impl Audience {
             {
                 return self.follow(
                     sockets,
-                    (handle.serial(), to),
+                    handle.serial(),
+                    to,
                     &entries[at..],
                     &mut queued[at..],
                 );
@@ -280,7 +303,7 @@ impl Audience {
 
     /// Records that a moved client may miss these messages, if the sender did not know of the move.
     /// Returns `false` if the client has not moved to another gateway.
-    fn pass_by(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
+    fn note_late(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
         let ids = entries
             .iter()
             .filter(|entry| !entry.message.is_volatile)
@@ -296,14 +319,16 @@ impl Audience {
     fn follow(
         &self,
         sockets: &Sockets,
-        (mut from, mut to): (Serial, ConnectionId),
+        mut from: Serial,
+        mut to: ConnectionId,
         entries: &[OutgoingMessage],
         queued: &mut [u64],
     ) {
         let handle = loop {
-            if self.pass_by(sockets, from, entries) {
+            if self.note_late(sockets, from, entries) {
                 return;
             }
+
             let is_excepted = self.filter.except.contains(&ConnectionId {
                 epoch: to.epoch,
                 serial: from,
@@ -312,25 +337,27 @@ impl Audience {
             {
                 return;
             }
+
             match find(sockets, to.serial) {
-                Some(ClientLocation::Away(handle)) if self.means_device(&handle) => break handle,
-                Some(ClientLocation::Moved(next)) => (from, to) = (to.serial, next),
+                Some(ClientLocation::Here(handle)) if self.selects_device(&handle) => break handle,
+                Some(ClientLocation::Moved(next)) => {
+                    from = to.serial;
+                    to = next;
+                }
                 _ => return,
             }
         };
+
         // Nobody waits for these results.
         let again = |entry: &OutgoingMessage| OutgoingMessage {
             answers: PendingResults::new(1),
             ..entry.clone()
         };
-        let (_, taken) = self.enter_one(
-            sockets,
-            &handle,
-            0,
-            &entries.iter().map(again).collect::<Vec<_>>(),
-            queued,
-        );
-        queued[..taken].iter_mut().for_each(|queued| *queued += 1);
+        let copies: Vec<_> = entries.iter().map(again).collect();
+        let (_, taken) = self.enter_one(sockets, &handle, 0, &copies, queued);
+        for count in &mut queued[..taken] {
+            *count += 1;
+        }
     }
 
     /// Puts messages into the outbox of a connection. Returns the id of the connection, unless
@@ -357,13 +384,14 @@ impl Audience {
                 0
             }
         };
+
         if taken < entries.len() && handle.is_ending() {
-            self.miss(sockets, handle, &entries[taken..], &mut queued[taken..]);
+            self.keep_missed(sockets, handle, &entries[taken..], &mut queued[taken..]);
         }
         (target, taken)
     }
 
-    fn means_device(&self, handle: &Handle) -> bool {
+    fn selects_device(&self, handle: &Handle) -> bool {
         self.filter.devices.is_empty() || self.filter.devices.contains(&handle.client.device)
     }
 
@@ -381,7 +409,7 @@ fn find(sockets: &Sockets, serial: Serial) -> Option<ClientLocation> {
     sockets
         .table
         .get(serial)
-        .map(ClientLocation::Away)
+        .map(ClientLocation::Here)
         .or_else(|| sockets.table.detached().find(serial))
 }
 
@@ -392,53 +420,55 @@ pub(crate) async fn enter(
     messages: Vec<Arc<Message>>,
     audience: Audience,
 ) -> Vec<PendingBroadcast> {
-    let (mut meant, mut moved, mut excepted, mut turn) =
-        (Vec::new(), Vec::new(), 0, YieldCounter::default());
-    for serial in audience.serials.from(0) {
+    let mut targets = Vec::new();
+    let mut moved = Vec::new();
+    let mut excepted = 0;
+    let mut yielder = YieldCounter::default();
+    for serial in audience.serials.iter() {
         match find(sockets, serial) {
-            Some(ClientLocation::Away(handle)) if audience.means_device(&handle) => {
-                match audience.excepts(sockets, serial) {
-                    true => excepted += 1,
-                    false => meant.push(handle),
+            Some(ClientLocation::Here(handle)) if audience.selects_device(&handle) => {
+                if audience.excepts(sockets, serial) {
+                    excepted += 1;
+                } else {
+                    targets.push(handle);
                 }
             }
             Some(ClientLocation::Moved(to)) => moved.push((serial, to)),
             _ => {}
         }
-        turn.next().await;
+        yielder.next().await;
     }
+
     let entries: Vec<_> = messages
         .into_iter()
-        .map(|message| audience.entry(sockets, message, meant.len()))
+        .map(|message| audience.entry(sockets, message, targets.len()))
         .collect();
+
     let mut queued = vec![0; entries.len()];
     audience.keep(sockets, &entries, &mut queued).await;
-    moved
-        .into_iter()
-        .for_each(|back| audience.follow(sockets, back, &entries, &mut queued));
-    let mut ids = Vec::with_capacity(meant.len());
-    for (position, handle) in meant.into_iter().enumerate() {
-        ids.push(
-            audience
-                .enter_one(sockets, &handle, position, &entries, &mut queued)
-                .0,
-        );
-        turn.next().await;
+    for (from, to) in moved {
+        audience.follow(sockets, from, to, &entries, &mut queued);
     }
+
+    let mut ids = Vec::with_capacity(targets.len());
+    for (position, handle) in targets.into_iter().enumerate() {
+        let (id, _) = audience.enter_one(sockets, &handle, position, &entries, &mut queued);
+        ids.push(id);
+        yielder.next().await;
+    }
+
     let ids: Arc<[_]> = ids.into();
-    let many = |(
-        OutgoingMessage {
-            message, answers, ..
-        },
-        queued,
-    )| PendingBroadcast {
-        answers,
-        ids: Arc::clone(&ids),
-        message,
-        excepted,
-        queued,
-    };
-    entries.into_iter().zip(queued).map(many).collect()
+    entries
+        .into_iter()
+        .zip(queued)
+        .map(|(entry, queued)| PendingBroadcast {
+            answers: entry.answers,
+            ids: Arc::clone(&ids),
+            message: entry.message,
+            excepted,
+            queued,
+        })
+        .collect()
 }
 
 /// Waits until all results are known, or until the deadline.
@@ -454,31 +484,35 @@ pub(crate) async fn result(
         excepted,
         queued,
     } = broadcast;
+
     if !answers.is_complete_by(deadline).await {
         answers.expire(0..ids.len());
     }
-    let (mut totals, replies) = (
-        BroadcastTotals {
-            excepted,
-            queued,
-            ..BroadcastTotals::default()
-        },
-        answers.replies(),
-    );
-    // Connections that have failed, that lack their reply, and all others.
-    let mut listed: [Vec<Receipt>; 3] = Default::default();
-    let (mut written, mut turn) = (0, YieldCounter::default());
+
+    let mut totals = BroadcastTotals {
+        excepted,
+        queued,
+        ..BroadcastTotals::default()
+    };
+    let replies = answers.replies();
+    let mut failed = Vec::new();
+    let mut without_reply = Vec::new();
+    let mut others = Vec::new();
+    let mut written = 0;
+    let mut yielder = YieldCounter::default();
+
     for (target, id) in ids.iter().enumerate() {
-        let (Some(id), status) = (*id, answers.status(target)) else {
-            continue;
-        };
+        let Some(id) = *id else { continue };
+        let status = answers.status(target);
+
         match status {
             TargetStatus::Written => written += 1,
             _ => sockets.settled(&message, id, status),
         }
         if status != TargetStatus::Written || written % COUNTED_AS_ONE == 0 {
-            turn.next().await;
+            yielder.next().await;
         }
+
         // The answer to a broadcast has no place for replies.
         let error = || {
             replies
@@ -493,27 +527,36 @@ pub(crate) async fn result(
                 totals.excepted += 1;
                 continue;
             }
-            TargetStatus::Acked if error().is_some() => (&mut totals.delivered, 1, error()),
-            TargetStatus::Acked | TargetStatus::Written => (&mut totals.delivered, 2, None),
-            _ => (&mut totals.failed, 0, None),
+            TargetStatus::Acked if error().is_some() => {
+                (&mut totals.delivered, &mut without_reply, error())
+            }
+            TargetStatus::Acked | TargetStatus::Written => {
+                (&mut totals.delivered, &mut others, None)
+            }
+            _ => (&mut totals.failed, &mut failed, None),
         };
+
         *count += 1;
         totals.reply_errors += u64::from(error.is_some());
-        if listed[list].len() < RESULTS_MAX {
+        if list.len() < RESULTS_MAX {
             let id = ConnectionId {
                 serial: sockets.table.listed(id.serial),
                 ..id
             };
-            listed[list].push(Receipt {
+            list.push(Receipt {
                 reply: error.map(Err),
                 ..Receipt::new(id, status)
             });
         }
     }
+
     sockets
-        .common
+        .connection_context
         .metrics
         .targets(TargetStatus::Written, written);
+
+    // Failures come first, so that the limit cuts off the others.
+    let listed = [failed, without_reply, others];
     DeliveryResult {
         receipts: listed.into_iter().flatten().take(RESULTS_MAX).collect(),
         ..totals.into()
@@ -521,9 +564,9 @@ pub(crate) async fn result(
 }
 
 impl RateLimitedBroadcasts {
-    pub(crate) fn new(most: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self {
-            places: Shares::new(most),
+            places: Shares::new(max),
             tasks: TaskSet::new("broadcasts with a limited rate"),
         }
     }
@@ -540,12 +583,14 @@ impl RateLimitedBroadcasts {
         let Some(place) = self.places.try_take(app, 1) else {
             return DeliveryFailure::Busy.into();
         };
+
         let (delivered, excepted) = audience.count(sockets).await;
         let entry = audience.entry(sockets, message, 0);
         let mut queued = [0];
         audience
             .keep(sockets, std::slice::from_ref(&entry), &mut queued)
             .await;
+
         if delivered > 0 {
             self.tasks
                 .run(write_paced(Arc::clone(sockets), entry, audience, place));
@@ -575,27 +620,34 @@ async fn write_paced(
             / audience.filter.rate_per_s.max(1),
     );
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut from, mut turn) = (0, YieldCounter::default());
+
+    let mut from = 0;
+    let mut yielder = YieldCounter::default();
     loop {
         ticks.tick().await;
-        let serials: Vec<Serial> = audience.serials.from(from).take(slice as usize).collect();
+        let serials: Vec<Serial> = audience
+            .serials
+            .iter_from(from)
+            .take(slice as usize)
+            .collect();
         let Some(last) = serials.last() else { return };
         from = last + 1;
+
         for serial in serials {
             entry.answers = PendingResults::new(1);
             let entries = std::slice::from_ref(&entry);
             match find(&sockets, serial) {
-                Some(ClientLocation::Away(handle))
-                    if audience.means_device(&handle) && !audience.excepts(&sockets, serial) =>
+                Some(ClientLocation::Here(handle))
+                    if audience.selects_device(&handle) && !audience.excepts(&sockets, serial) =>
                 {
                     audience.enter_one(&sockets, &handle, 0, entries, &mut [0]);
                 }
                 Some(ClientLocation::Moved(to)) => {
-                    audience.follow(&sockets, (serial, to), entries, &mut [0])
+                    audience.follow(&sockets, serial, to, entries, &mut [0]);
                 }
                 _ => {}
             }
-            turn.next().await;
+            yielder.next().await;
         }
     }
 }

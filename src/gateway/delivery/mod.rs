@@ -55,7 +55,7 @@ pub(super) struct Deliveries {
 pub(super) struct Sockets {
     pub(super) table: Arc<ConnectionTable>,
     pub(super) limits: PeerLimits,
-    pub(super) common: Arc<ConnectionContext>,
+    pub(super) connection_context: Arc<ConnectionContext>,
 }
 
 /// Batch whose messages have entered the outboxes.
@@ -102,9 +102,16 @@ pub(super) struct OutgoingMessage {
 #[derive(Debug, Default)]
 struct EarlyMessages {
     serials: HashSet<Serial, Hashing>,
-    /// Each message with its connection, and the position of its result.
-    messages: Vec<(OutgoingMessage, ConnectionId, usize)>,
+    messages: Vec<EarlyMessage>,
     resolved: Revision,
+}
+
+#[derive(Debug)]
+struct EarlyMessage {
+    entry: OutgoingMessage,
+    target: ConnectionId,
+    /// Position of the result.
+    position: usize,
 }
 
 impl Deliveries {
@@ -112,7 +119,7 @@ impl Deliveries {
         table: Arc<ConnectionTable>,
         lease: Arc<Lease>,
         replica: Arc<Replica>,
-        common: Arc<ConnectionContext>,
+        connection_context: Arc<ConnectionContext>,
         limits: PeerLimits,
         carrier: Arc<Carrier>,
     ) -> Self {
@@ -120,7 +127,7 @@ impl Deliveries {
         let sockets = Arc::new(Sockets {
             table,
             limits,
-            common,
+            connection_context,
         });
         Self {
             sockets,
@@ -137,30 +144,30 @@ impl Deliveries {
         let named = PendingResults::new(
             deliveries
                 .iter()
-                .map(|delivery| named(delivery).len())
+                .map(|delivery| named_connections(delivery).len())
                 .sum(),
         );
-        let (mut pending, mut position, revision) = (
-            Batch::with_capacity(deliveries.len()),
-            0,
-            self.replica.revision(),
-        );
-        let (mut bytes, mut turn, mut early) =
-            (EnteredBytes::default(), YieldCounter::default(), None);
+        let mut pending = Batch::with_capacity(deliveries.len());
+        let mut position = 0;
+        let revision = self.replica.revision();
+        let mut bytes = EnteredBytes::default();
+        let mut yielder = YieldCounter::default();
+        let mut early = None;
         let mut listed = ListedTopics::default();
+
         while let [delivery, later @ ..] = &deliveries[pending.len()..] {
             bytes.yield_if_due().await;
             bytes.add(delivery);
-            let (
-                Delivery {
-                    message,
-                    to,
-                    resolved,
-                    ..
-                },
-                first,
-            ) = (delivery, position);
-            position += self::named(delivery).len();
+
+            let Delivery {
+                message,
+                to,
+                resolved,
+                ..
+            } = delivery;
+            let first = position;
+            position += named_connections(delivery).len();
+
             match to {
                 _ if self.sockets.is_key_reused(delivery) => {
                     named.expire(first..position);
@@ -175,12 +182,9 @@ impl Deliveries {
                         Arc::clone(&named),
                     );
                     for (position, target) in (first..).zip(targets) {
-                        turn.next().await;
+                        yielder.next().await;
                         self.sockets.enter_named(
-                            &entry,
-                            (*target, position),
-                            (*resolved, revision),
-                            &mut early,
+                            &entry, *target, position, *resolved, revision, &mut early,
                         );
                     }
                     pending.push(PendingDelivery::Named(first));
@@ -196,26 +200,33 @@ impl Deliveries {
                     )));
                 }
                 Recipients::Broadcast(filter) => {
+                    // Neighbouring broadcasts to the same audience share one fan-out.
                     let is_for_the_same = |next: &&Delivery| {
                         let is_next = next.to == *to
                             && next.message.topic == message.topic
                             && next.resolved == *resolved;
                         let joins = is_next && !bytes.is_due() && !self.sockets.is_key_reused(next);
-                        joins.then(|| bytes.add(next)).is_some()
+                        if joins {
+                            bytes.add(next);
+                        }
+                        joins
                     };
+
                     let run = [delivery]
                         .into_iter()
                         .chain(later.iter().take_while(is_for_the_same));
                     let messages = run.map(|delivery| Arc::clone(&delivery.message)).collect();
                     pending.extend(
-                        Box::pin(self.enter_many(messages, (filter, &mut listed), *resolved)).await,
+                        Box::pin(self.enter_many(messages, filter, &mut listed, *resolved)).await,
                     );
                 }
             }
         }
+
         if let Some(early) = early {
             Box::pin(self.enter_early(*early)).await;
         }
+
         PendingBatch {
             named,
             deliveries: pending,
@@ -237,15 +248,13 @@ impl Deliveries {
 
     /// Waits for the revision of the sender. If the replica is late, the table may know the
     /// connections nevertheless: it has each from the request for its registration on.
-    async fn enter_early(
-        &self,
-        EarlyMessages {
+    async fn enter_early(&self, early: EarlyMessages) {
+        let EarlyMessages {
             messages, resolved, ..
-        }: EarlyMessages,
-    ) {
+        } = early;
         let timeout_ms = messages
             .iter()
-            .map(|(entry, ..)| entry.message.timeout_ms)
+            .map(|early| early.entry.message.timeout_ms)
             .max()
             .unwrap_or_default();
         let within = Duration::from_millis(timeout_ms.into()).min(self.sockets.limits.reach);
@@ -253,7 +262,7 @@ impl Deliveries {
         // The frames of a sequence wait in turn, so each would add the whole time to the next.
         let is_in_turn = messages
             .iter()
-            .any(|(entry, ..)| entry.message.order.is_some());
+            .any(|early| early.entry.message.order.is_some());
         let is_stuck = self.replica.revision() == self.stuck_at.load(Ordering::Relaxed);
         if !(is_in_turn && is_stuck) && self.replica.reach(resolved, within).await.is_err() {
             self.stuck_at
@@ -261,11 +270,17 @@ impl Deliveries {
         }
 
         let mut bytes = EnteredBytes::default();
-        for (entry, target, position) in messages {
+        for EarlyMessage {
+            entry,
+            target,
+            position,
+        } in messages
+        {
             bytes.yield_if_due().await;
             bytes.add_message(entry.tail.bytes());
+            // With equal revisions, no message counts as early a second time.
             self.sockets
-                .enter_named(&entry, (target, position), (0, 0), &mut None);
+                .enter_named(&entry, target, position, 0, 0, &mut None);
         }
     }
 
@@ -273,7 +288,8 @@ impl Deliveries {
     async fn enter_many(
         &self,
         messages: Vec<Arc<Message>>,
-        (filter, listed): (&Arc<BroadcastFilter>, &mut ListedTopics),
+        filter: &Arc<BroadcastFilter>,
+        listed: &mut ListedTopics,
         resolved: Revision,
     ) -> Vec<PendingDelivery> {
         let known = |result: DeliveryResult| PendingDelivery::Known(Box::new(result));
@@ -282,8 +298,10 @@ impl Deliveries {
         let note =
             |message: &Arc<Message>| message.is_volatile || late_broadcasts.note(message, resolved);
         let is_new: Vec<bool> = messages.iter().map(note).collect();
+
         let mut audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
         listed.apply(&self.sockets, messages[0].topic.as_ref(), &mut audience);
+
         let new = messages
             .into_iter()
             .zip(&is_new)
@@ -301,6 +319,7 @@ impl Deliveries {
             let pending = fanout::enter(&self.sockets, new.collect(), audience).await;
             entered.extend(pending.into_iter().map(PendingDelivery::Broadcast));
         }
+
         for (position, _) in is_new.iter().enumerate().filter(|(_, is_new)| !**is_new) {
             // The first copy has reported its receivers.
             entered.insert(position, known(BroadcastTotals::default().into()));
@@ -310,7 +329,7 @@ impl Deliveries {
 }
 
 /// Connections that a delivery names, without those of detached clients.
-fn named(delivery: &Delivery) -> &[ConnectionId] {
+fn named_connections(delivery: &Delivery) -> &[ConnectionId] {
     if let Recipients::Connections(connections) = &delivery.to {
         connections
     } else {
@@ -369,24 +388,31 @@ impl Sockets {
     fn enter_named(
         &self,
         entry: &OutgoingMessage,
-        (target, position): (ConnectionId, usize),
-        (resolved, revision): (Revision, Revision),
+        target: ConnectionId,
+        position: usize,
+        resolved: Revision,
+        revision: Revision,
         early: &mut Option<Box<EarlyMessages>>,
     ) {
         let handle = self.table.get(target.serial);
         let is_granted = || {
             handle
                 .as_ref()
-                .and_then(|of| of.grant())
+                .and_then(|handle| handle.grant())
                 .is_some_and(|grant| grant.epoch == target.epoch)
         };
         let follows_one = early
             .as_ref()
             .is_some_and(|early| early.serials.contains(&target.serial));
+
         if follows_one || (revision < resolved && !is_granted()) {
             let early = early.get_or_insert_default();
             early.serials.insert(target.serial);
-            early.messages.push((entry.clone(), target, position));
+            early.messages.push(EarlyMessage {
+                entry: entry.clone(),
+                target,
+                position,
+            });
             early.resolved = early.resolved.max(resolved);
         } else if let Some(handle) = handle {
             self.enter(&handle, target, position, std::slice::from_ref(entry));
@@ -408,13 +434,13 @@ impl Sockets {
         let mut taken = 0;
         handle.queue(target.epoch, |queue| {
             queue.reserve(entries.len());
-            for OutgoingMessage {
-                message,
-                tail,
-                publication,
-                answers,
-            } in entries
-            {
+            for entry in entries {
+                let OutgoingMessage {
+                    message,
+                    tail,
+                    publication,
+                    answers,
+                } = entry;
                 let is_keyed = message.is_keyed;
                 let progress = is_keyed.then(Arc::<Progress>::default);
                 if let Some(progress) = &progress
@@ -424,7 +450,13 @@ impl Sockets {
                     taken += 1;
                     continue;
                 }
-                let ticket = |ack| (answers.ticket(position).noting(progress.clone()), ack);
+
+                let ticket = |ack| {
+                    (
+                        answers.ticket(position).with_progress(progress.clone()),
+                        ack,
+                    )
+                };
                 let publish = || publication.get_or_init(|| Arc::new(Publication::new(message)));
                 let content = PushContent {
                     tail,
@@ -435,8 +467,12 @@ impl Sockets {
                     (message.ack != Ack::None).then(|| ticket(message.ack)),
                 );
                 taken += usize::from(status == TargetStatus::Written);
+
                 if is_keyed && status != TargetStatus::Written {
-                    self.common.keyed.lock().forget(message, target.serial);
+                    self.connection_context
+                        .keyed
+                        .lock()
+                        .forget(message, target.serial);
                 }
                 if message.ack == Ack::None || status != TargetStatus::Written {
                     answers.settle(position, status);
@@ -449,79 +485,89 @@ impl Sockets {
                 }
             }
         });
+
         taken
     }
 
     /// Keeps a message for detached clients, or records that they miss it.
     fn keep(&self, message: &Arc<Message>, to: &DetachedRecipients) -> DeliveryResult {
         let tail = Arc::new(PushTail::of(message));
-        let keep = |&target: &ConnectionId| {
-            let (queued, gone) = (
-                Receipt::new(target, TargetStatus::Queued),
-                Receipt::new(target, TargetStatus::Gone),
-            );
-            // An earlier process with the same name has used the same serials for other clients.
-            if !self.table.names(target, target.serial) {
-                return gone;
-            }
-            // In this order, a client whose socket stops meanwhile is found.
-            let closing = self
-                .table
-                .get(target.serial)
-                .filter(|handle| handle.is_about_to_detach());
-            let handle = match self
-                .table
-                .detached()
-                .find(target.serial)
-                .or(closing.map(ClientLocation::Away))
-            {
-                Some(ClientLocation::Away(handle)) => handle,
-                Some(ClientLocation::Moved(to)) => {
-                    return Receipt {
-                        moved_to: Some(to),
-                        ..gone
-                    };
-                }
-                None => return gone,
-            };
-            let is_meant = handle.belongs_to(target.epoch)
-                && (to.devices.is_empty() || to.devices.contains(&handle.client.device));
-            let is_repeated = || message.is_keyed && !self.remember(&message.id, &handle);
-            if !to.may_wait {
-                if is_meant && handle.record_miss_of(&tail) {
-                    return queued;
-                }
-            } else if is_meant && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
-                // A superseded client is no receiver: only one that has replaced itself returns.
-                if handle.is_superseded() {
-                    return gone;
-                }
-                self.settled(message, target, TargetStatus::Queued);
-                return queued;
-            } else {
-                self.settled(message, target, TargetStatus::Gone);
-                if is_meant {
-                    handle.record_miss();
-                }
-            }
-            // The client may have resumed at that very moment.
-            match self.table.detached().find(target.serial) {
-                Some(ClientLocation::Moved(to)) => Receipt {
+        let keep = |&target: &ConnectionId| self.keep_for(target, message, &tail, to);
+        to.connections.iter().map(keep).collect()
+    }
+
+    /// Keeps a message for one of these clients.
+    fn keep_for(
+        &self,
+        target: ConnectionId,
+        message: &Message,
+        tail: &Arc<PushTail>,
+        to: &DetachedRecipients,
+    ) -> Receipt {
+        let queued = Receipt::new(target, TargetStatus::Queued);
+        let gone = Receipt::new(target, TargetStatus::Gone);
+        // An earlier process with the same name has used the same serials for other clients.
+        if !self.table.names(target, target.serial) {
+            return gone;
+        }
+
+        // In this order, a client whose socket stops meanwhile is found.
+        let closing = self
+            .table
+            .get(target.serial)
+            .filter(|handle| handle.is_about_to_detach());
+        let detached = self.table.detached().find(target.serial);
+        let handle = match detached.or(closing.map(ClientLocation::Here)) {
+            Some(ClientLocation::Here(handle)) => handle,
+            Some(ClientLocation::Moved(to)) => {
+                return Receipt {
                     moved_to: Some(to),
                     ..gone
-                },
-                _ => gone,
+                };
             }
+            None => return gone,
         };
-        to.connections.iter().map(keep).collect()
+
+        let is_meant = handle.belongs_to(target.epoch)
+            && (to.devices.is_empty() || to.devices.contains(&handle.client.device));
+        let is_repeated = || message.is_keyed && !self.remember(&message.id, &handle);
+        if !to.may_wait {
+            if is_meant && handle.record_miss_of(tail) {
+                return queued;
+            }
+        } else if is_meant && (is_repeated() || handle.store(tail, message.keep_ms.into())) {
+            // A superseded client is no receiver: only one that has replaced itself returns.
+            if handle.is_superseded() {
+                return gone;
+            }
+            self.settled(message, target, TargetStatus::Queued);
+            return queued;
+        } else {
+            self.settled(message, target, TargetStatus::Gone);
+            if is_meant {
+                handle.record_miss();
+            }
+        }
+
+        // The client may have resumed at that very moment.
+        match self.table.detached().find(target.serial) {
+            Some(ClientLocation::Moved(to)) => Receipt {
+                moved_to: Some(to),
+                ..gone
+            },
+            _ => gone,
+        }
     }
 
     /// Counts the result of one target. If the target is gone, a repetition of the message counts
     /// as new.
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
-        self.common.metrics.targets(status, 1);
+        self.connection_context.metrics.targets(status, 1);
         if status == TargetStatus::Gone && message.is_keyed {
-            self.common.keyed.lock().forget(message, target.serial);
+            self.connection_context
+                .keyed
+                .lock()
+                .forget(message, target.serial);
         }
     }
 
@@ -539,14 +585,12 @@ impl Sockets {
         handle: &Handle,
         progress: &Arc<Progress>,
     ) -> Option<Arc<Progress>> {
-        let (app, now) = (scope::app_of(&handle.client.user), Instant::now());
-        self.common.keyed.lock().of(app, now, &self.limits).enter(
-            message,
-            handle.serial(),
-            progress,
-            now,
-            &self.limits,
-        )
+        let app = scope::app_of(&handle.client.user);
+        let now = Instant::now();
+
+        let mut of_apps = self.connection_context.keyed.lock();
+        let keyed = of_apps.of(app, now, &self.limits);
+        keyed.enter(message, handle.serial(), progress, now, &self.limits)
     }
 
     /// Whether a message has a key that came with another body before.
@@ -555,7 +599,9 @@ impl Sockets {
         if !message.is_keyed {
             return false;
         }
-        let (digest, mut ids) = (push::key::digest(message), delivery.connections().iter());
+
+        let digest = push::key::digest(message);
+        let mut ids = delivery.connections().iter();
         let handle = ids.find_map(|id| {
             self.table
                 .get(id.serial)
@@ -565,17 +611,16 @@ impl Sockets {
             .as_ref()
             .map(|handle| &handle.client.user)
             .or(message.topic.as_ref());
-        let (app, now) = (name.and_then(|name| scope::app_of(name)), Instant::now());
-        !self.common.keyed.lock().of(app, now, &self.limits).claim(
-            &message.id,
-            digest,
-            now,
-            &self.limits,
-        )
+
+        let app = name.and_then(|name| scope::app_of(name));
+        let now = Instant::now();
+        let mut of_apps = self.connection_context.keyed.lock();
+        let keyed = of_apps.of(app, now, &self.limits);
+        !keyed.claim(&message.id, digest, now, &self.limits)
     }
 
     /// Forgets the keyed messages of the apps that are not `kept`.
     pub(crate) fn retain_apps(&self, is_kept: impl Fn(&str) -> bool) {
-        self.common.keyed.lock().retain(is_kept);
+        self.connection_context.keyed.lock().retain(is_kept);
     }
 }

@@ -50,9 +50,11 @@ impl<T> Connection<'_, T> {
 
     /// Registers a further name, and waits until every push finds it.
     pub(crate) async fn add_alias(&mut self, who: ClientInfo, policy: Policy) -> Step<Arc<Handle>> {
-        let (driver, alias) = (self.driver, Arc::new(self.handle.alias(who, policy)));
+        let driver = self.driver;
+        let alias = Arc::new(self.handle.alias(who, policy));
         self.aliases.get_or_insert_default();
         driver.register(&alias, Vec::new())?;
+
         let notice = loop {
             if let Some(close_reason) = alias.close_reason().or_else(|| self.close_reason()) {
                 let end = DisconnectCause::Closed(close_reason);
@@ -64,9 +66,11 @@ impl<T> Connection<'_, T> {
                 None => self.handle.woken().await,
             }
         };
+
         let all = &mut self.aliases.get_or_insert_default().all;
         all.reserve_exact(1);
         all.push(Arc::clone(&alias));
+
         let confirmation = Confirmation {
             revision: notice.revision,
             users: slice::from_ref(&alias.client.user),
@@ -75,6 +79,7 @@ impl<T> Connection<'_, T> {
         confirmation
             .until_reachable(driver.replica(), driver.limits().welcome_wait)
             .await;
+
         // The wait has consumed wake-ups.
         self.handle.wake();
         Ok(alias)
@@ -83,14 +88,16 @@ impl<T> Connection<'_, T> {
     /// Lists a client under a further name. The first one replaces its present name, so that the
     /// client still counts once. Its subscriptions stay with the first handle, and lose no message.
     pub(crate) async fn list_as(&mut self, who: ClientInfo, policy: Policy) -> Step<Arc<Handle>> {
-        let (upstream, alias) = (
-            self.driver.upstream.as_ref(),
-            self.add_alias(who, policy).await?,
-        );
-        if !std::mem::replace(&mut self.aliases.get_or_insert_default().are_listed, true) {
+        let upstream = self.driver.upstream.as_ref();
+        let alias = self.add_alias(who, policy).await?;
+
+        let aliases = self.aliases.get_or_insert_default();
+        if !aliases.are_listed {
+            aliases.are_listed = true;
             upstream::disconnected(upstream, &self.handle, Reason::Closed, || NORMAL_CLOSURE);
+
             let (done, replaced) = oneshot::channel();
-            let succeed = RegistrarCommand::Succeed {
+            let succeed = RegistrarCommand::ReplaceByAlias {
                 former: Arc::clone(&self.handle),
                 alias: Arc::clone(&alias),
                 done,
@@ -102,6 +109,7 @@ impl<T> Connection<'_, T> {
                 .limit(replaced)
                 .await;
         }
+
         upstream::announced(upstream, &alias, None);
         Ok(alias)
     }
@@ -111,11 +119,12 @@ impl<T> Connection<'_, T> {
         let Some(aliases) = self.aliases.as_mut().filter(|aliases| aliases.are_listed) else {
             return;
         };
-        for alias in aliases
+
+        let unneeded: Vec<_> = aliases
             .all
             .extract_if(1.., |alias| !needed(&alias.client.user))
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for alias in unneeded {
             upstream::disconnected(
                 self.driver.upstream.as_ref(),
                 &alias,

@@ -79,11 +79,16 @@ pub(crate) fn text_of(message: ClientMessage, limits: &ClientLimits) -> Step<Utf
 impl<T: Transport> Connection<'_, T> {
     /// Unregisters the client and closes its socket.
     pub(super) async fn end<P: Protocol<T>>(&mut self, protocol: &mut P, end: DisconnectCause) {
-        let (driver, reason) = (self.driver, reason(&end));
+        let driver = self.driver;
+        let reason = reason(&end);
+
         protocol.leave(&self.handle, &end).await;
-        if let Some(code) = refusal(&end).filter(|_| self.handle.kind.can().resume) {
+        if self.handle.kind.can().resume
+            && let Some(code) = rejection_code(&end)
+        {
             self.handle.record_rejection(code);
         }
+
         if self.is_announced {
             for listed in self.listed() {
                 upstream::disconnected(driver.upstream.as_ref(), listed, reason, || code(&end));
@@ -91,16 +96,17 @@ impl<T: Transport> Connection<'_, T> {
         } else if matches!(end, DisconnectCause::Closed(_) | DisconnectCause::Cut(_)) {
             driver.metrics().turned_away(turned_away(&end));
         }
-        let (registrations, mut forgotten) = (
-            self.registrations().cloned().collect::<Vec<_>>(),
-            Vec::new(),
-        );
-        registrations
-            .iter()
-            .for_each(|registration| driver.finish(registration, may_return(&end)));
+
+        let registrations: Vec<_> = self.registrations().cloned().collect();
+        for registration in &registrations {
+            driver.finish(registration, resume_policy(&end));
+        }
+
+        let mut forgotten = Vec::new();
         for registration in registrations {
             forgotten.push(driver.unregister(registration, reason).await);
         }
+
         if matches!(&end, DisconnectCause::Closed(close_reason) if close_reason.waits_for_commit())
         {
             // A slower directory delays the close no further: the socket has stopped already, and
@@ -109,6 +115,7 @@ impl<T: Transport> Connection<'_, T> {
                 .limit(join_all(forgotten))
                 .await;
         }
+
         close(driver, self.socket, protocol, &end).await;
     }
 }
@@ -121,14 +128,14 @@ pub(super) async fn close<T: Transport>(
     end: &DisconnectCause,
 ) {
     driver.metrics().disconnected(code(end));
-    match protocol.farewell(end) {
+    match protocol.closing_frames(end) {
         Some(frames) => transport::finish(socket, frames, driver.limits().close_wait).await,
         None => socket.answer_close(driver.limits().close_wait).await,
     }
 }
 
 /// Code with which the client rejected a message and closed the socket.
-fn refusal(end: &DisconnectCause) -> Option<u16> {
+fn rejection_code(end: &DisconnectCause) -> Option<u16> {
     match end {
         DisconnectCause::Gone(code) => code.filter(|code| is_rejection(*code)),
         _ => None,
@@ -137,7 +144,7 @@ fn refusal(end: &DisconnectCause) -> Option<u16> {
 
 /// Whether the client may resume. Clients that must not reconnect may not, with one exception: a
 /// superseded client may, because its own reconnect may have taken its place.
-fn may_return(end: &DisconnectCause) -> ResumePolicy {
+fn resume_policy(end: &DisconnectCause) -> ResumePolicy {
     let number = match end {
         DisconnectCause::Gone(None) => return ResumePolicy::Yes,
         DisconnectCause::Gone(Some(code)) if *code == WILL_RESUME || is_rejection(*code) => {
@@ -148,10 +155,13 @@ fn may_return(end: &DisconnectCause) -> ResumePolicy {
         DisconnectCause::Closed(close_reason) => close_reason.number(),
         DisconnectCause::Cut(code) => code.code(),
     };
-    match close::reconnect(number) {
-        true => ResumePolicy::Yes,
-        false if number == CloseCode::Superseded.code() => ResumePolicy::WithoutTopics,
-        false => ResumePolicy::No,
+
+    if close::reconnect(number) {
+        ResumePolicy::Yes
+    } else if number == CloseCode::Superseded.code() {
+        ResumePolicy::WithoutTopics
+    } else {
+        ResumePolicy::No
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct Connection<'a, T> {
 }
 
 /// Reason to handle a client.
-enum Turn<W> {
+enum Wakeup<W> {
     Received(SocketEvent),
     /// There may be something to write.
     Woken,
@@ -62,13 +62,14 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
         else {
             return;
         };
+
         driver.metrics().transport_connections(T::NAME, 1);
         let end = loop {
-            let turn = connection.next(protocol).await;
-            let step = match turn {
-                Turn::Received(event) => connection.receive(protocol, event).await,
-                Turn::Woken => connection.write_queued(protocol).await,
-                Turn::Completed(work) => Box::pin(protocol.complete(&mut connection, work)).await,
+            let wakeup = connection.next(protocol).await;
+            let step = match wakeup {
+                Wakeup::Received(event) => connection.receive(protocol, event).await,
+                Wakeup::Woken => connection.write_queued(protocol).await,
+                Wakeup::Completed(work) => Box::pin(protocol.complete(&mut connection, work)).await,
             };
             if let Err(end) = step
                 && let Err(end) = Box::pin(connection.enter_again(end)).await
@@ -76,6 +77,7 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
                 break end;
             }
         };
+
         driver.metrics().transport_connections(T::NAME, -1);
         Box::pin(connection.end(protocol, end)).await;
     }
@@ -88,16 +90,15 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
     protocol: &mut P,
     arrival: Box<Arrival<P::Request>>,
 ) -> Option<(ConnectionPermit, Connection<'a, T>)> {
-    let (
-        Arrival {
-            permit,
-            remote,
-            deadline,
-            trace,
-            request,
-        },
-        began,
-    ) = (*arrival, Instant::now());
+    let Arrival {
+        permit,
+        remote,
+        deadline,
+        trace,
+        request,
+    } = *arrival;
+    let began = Instant::now();
+
     let rate = TokenBucket::new(P::frame_burst(driver.limits()), driver.now_ms());
     let mut newcomer = Newcomer {
         driver,
@@ -106,17 +107,19 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
         deadline,
         remote,
     };
-    let admitted = match permit.is_over_limit() {
-        true => Err(DisconnectCause::Closed(
-            driver.entrance.close_reason(CloseCode::GatewayFull),
-        )),
-        false => protocol.admit(&mut newcomer, request).await,
+    let admitted = if permit.is_over_limit() {
+        let close_reason = driver.admission.close_reason(CloseCode::GatewayFull);
+        Err(DisconnectCause::Closed(close_reason))
+    } else {
+        protocol.admit(&mut newcomer, request).await
     };
+
     let Newcomer { socket, rate, .. } = newcomer;
     let register = |(mut handle, topics): (Handle, _)| {
         handle.trace = trace;
         let handle = Arc::new(handle);
-        driver.register(&handle, topics).map(|()| handle)
+        driver.register(&handle, topics)?;
+        Ok(handle)
     };
     match admitted.and_then(register) {
         Ok(handle) => Some((
@@ -149,13 +152,13 @@ impl<T> Connection<'_, T> {
 
 impl<T: Transport> Connection<'_, T> {
     /// Waits for something to do.
-    async fn next<P: Protocol<T>>(&mut self, protocol: &mut P) -> Turn<P::Work> {
+    async fn next<P: Protocol<T>>(&mut self, protocol: &mut P) -> Wakeup<P::Work> {
         let listens = self.handle.kind.can().speak_before_grant || self.is_announced;
         let receiving = pin!(self.socket.receive());
         tokio::select! {
-            event = super::writing::served(&self.handle, receiving), if listens => Turn::Received(event),
-            () = self.handle.woken() => Turn::Woken,
-            work = poll_fn(|context| protocol.poll_work(&self.handle, context)) => Turn::Completed(work),
+            event = super::writing::served(&self.handle, receiving), if listens => Wakeup::Received(event),
+            () = self.handle.woken() => Wakeup::Woken,
+            work = poll_fn(|context| protocol.poll_work(&self.handle, context)) => Wakeup::Completed(work),
         }
     }
 
@@ -167,11 +170,13 @@ impl<T: Transport> Connection<'_, T> {
                 P::frame_burst(self.driver.limits()),
                 self.driver,
             )?;
-            match message {
-                _ if !P::INPUT_IS_LIFE => {}
-                Some(_) => self.handle.heard(self.driver.now_ms()),
-                None => self.handle.responded(self.driver.now_ms()),
+            if P::INPUT_PROVES_LIVENESS {
+                match message {
+                    Some(_) => self.handle.heard(self.driver.now_ms()),
+                    None => self.handle.responded(self.driver.now_ms()),
+                }
             }
+
             let Some(message) = message else {
                 return Ok(());
             };
@@ -186,20 +191,24 @@ impl<T: Transport> Connection<'_, T> {
         // Other protocols keep state that belongs to the first registration.
         let may_repeat =
             self.handle.kind.can().register_again || !self.is_announced && self.aliases.is_none();
-        if let Some(refusal) = user_limit::refusal(&end).filter(|_| may_repeat) {
-            if std::mem::replace(&mut self.has_retried, true) {
+        if may_repeat && let Some(refusal) = user_limit::refusal(&end) {
+            if self.has_retried {
                 return Err(user_limit::turn_away(self.driver, &self.handle, refusal));
             }
+
+            self.has_retried = true;
             self.handle = user_limit::enter_again(self.driver, &self.handle, refusal).await?;
             return Ok(());
         }
+
         let within = match end {
             DisconnectCause::Gone(None) => CLOSE_FRAME_WAIT,
             DisconnectCause::Cut(_) => Duration::ZERO,
             _ => return Err(end),
         };
-        Err(transport::unread_close(self.socket, within)
-            .await
-            .map_or(end, |code| DisconnectCause::Gone(Some(code))))
+        match transport::unread_close(self.socket, within).await {
+            Some(code) => Err(DisconnectCause::Gone(Some(code))),
+            None => Err(end),
+        }
     }
 }

@@ -31,7 +31,7 @@ use switchboard_wire::close::CloseCode;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::admission::Entrance;
+use crate::admission::Admission;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::timer_wheel::TimerWheel;
@@ -58,7 +58,7 @@ const LINGER_MS: u64 = 3000;
 pub(crate) struct Driver {
     /// Settings, table, lease and replica, and queries to other gateways.
     pub(crate) peers: Arc<PeerContext>,
-    pub(crate) entrance: Entrance,
+    pub(crate) admission: Admission,
     pub(crate) wheel: TimerWheel,
     /// Upstream service, which receives the messages and notices of clients.
     pub(crate) upstream: Option<Arc<Upstream>>,
@@ -73,12 +73,13 @@ impl Driver {
             .clamp(Duration::from_millis(10), Duration::from_millis(250));
         let upstream = Upstream::new(
             &peers.settings,
-            &peers.common.metrics,
+            &peers.connection_context.metrics,
             &peers.replica,
             &tasks,
         );
+
         Self {
-            entrance: Entrance::new(&peers),
+            admission: Admission::new(&peers),
             wheel: TimerWheel::new(clock::millis(tick)),
             upstream,
             tasks,
@@ -99,27 +100,31 @@ impl Driver {
     }
 
     pub(crate) fn metrics(&self) -> &GatewayMetrics {
-        &self.peers.common.metrics
+        &self.peers.connection_context.metrics
     }
 
     /// Milliseconds since the gateway started.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.peers.common.now_ms()
+        self.peers.connection_context.now_ms()
     }
 
     /// Trace context of a handshake, if this gateway has a service to pass it on to.
     pub(crate) fn trace_of(&self, headers: &HeaderMap) -> Option<Arc<Trace>> {
         let has_service =
             self.upstream.is_some() || self.peers.settings.upstream.connect_url.is_some();
-        has_service
-            .then(|| trace::of_headers(headers))
-            .flatten()
-            .map(Arc::new)
+        if !has_service {
+            return None;
+        }
+        trace::of_headers(headers).map(Arc::new)
     }
 
     /// Creates the handle of an identified client.
     pub(crate) fn handle_of(&self, who: ClientInfo, grant: Option<&Grant>) -> Handle {
-        let handle = Handle::new(who, Arc::clone(&self.peers.common), self.now_ms());
+        let handle = Handle::new(
+            who,
+            Arc::clone(&self.peers.connection_context),
+            self.now_ms(),
+        );
         match grant {
             Some(grant) => handle.with_token(grant),
             None => handle,
@@ -129,14 +134,16 @@ impl Driver {
     /// Requests a registration with its first subscriptions, and starts its timeouts. Fails if too
     /// many requests are waiting.
     fn register(&self, handle: &Arc<Handle>, topics: Vec<Arc<str>>) -> Step {
-        let command = match topics.is_empty() {
-            true => RegistrarCommand::Register(Arc::clone(handle)),
-            false => RegistrarCommand::RegisterWith(Arc::clone(handle), topics),
+        let command = if topics.is_empty() {
+            RegistrarCommand::Register(Arc::clone(handle))
+        } else {
+            RegistrarCommand::RegisterWith(Arc::clone(handle), topics)
         };
         self.peers
             .commands
             .try_send(command)
             .map_err(|_| DisconnectCause::Closed(CloseCode::Overloaded.into()))?;
+
         self.wheel.add(Arc::clone(handle), self.now_ms());
         Ok(())
     }
@@ -148,11 +155,12 @@ impl Driver {
     }
 
     /// Marks a connection as closed. If its client may resume, the gateway keeps messages for it.
-    fn finish(&self, handle: &Arc<Handle>, may_return: ResumePolicy) {
-        let window_ms = self.peers.common.resume_window_ms();
+    fn finish(&self, handle: &Arc<Handle>, resume_policy: ResumePolicy) {
+        let window_ms = self.peers.connection_context.resume_window_ms();
         let now_ms = self.now_ms();
         let until_ms = now_ms + window_ms;
-        let stays = may_return != ResumePolicy::No
+
+        let stays = resume_policy != ResumePolicy::No
             && handle.kind.can().resume
             && window_ms > 0
             && handle.grant().is_some();
@@ -160,14 +168,16 @@ impl Driver {
             handle.stop(None);
             return;
         }
+
         let detached = self.table().detached();
         // This comes before the end of the socket, so that a sender always finds the client in one
         // of the two places.
         for forgotten in detached.enter(handle, until_ms, self.limits().connections_max) {
             self.table().subscriptions().leave(forgotten);
         }
+
         handle.stop(Some(until_ms));
-        if may_return == ResumePolicy::WithoutTopics {
+        if resume_policy == ResumePolicy::WithoutTopics {
             detached.leaves_topics(handle.serial(), now_ms + LINGER_MS.min(window_ms));
         }
     }
@@ -182,6 +192,7 @@ impl Driver {
         } else {
             reason
         };
+
         // Without a registrar the session has ended, and with it the connection.
         let _ = self
             .peers
@@ -193,10 +204,11 @@ impl Driver {
 
     /// Asks a client to reconnect elsewhere, and serves it until then. A client that is not
     /// registered yet loses nothing and is closed immediately. An alias leaves with its client.
-    pub(crate) fn tell_to_leave(&self, handle: &Arc<Handle>, close_reason: CloseReason) {
+    pub(crate) fn drain_client(&self, handle: &Arc<Handle>, close_reason: CloseReason) {
         if handle.is_alias() {
             return;
         }
+
         // Other protocols and `EventSource` know no `goodbye`: the close itself tells the client to
         // reconnect. The least delay lets the socket take what is queued.
         let moves_first = handle.kind.can().move_before_close && !handle.is_one_way();
@@ -208,6 +220,7 @@ impl Driver {
         let move_ms = self
             .now_ms()
             .saturating_add(clock::millis(close_reason.after));
+
         if handle.grant().is_none() {
             handle.close(close_reason);
             return;
@@ -215,19 +228,19 @@ impl Driver {
         if handle.is_drained() || handle.is_ending() {
             return;
         }
+
         // This comes first, so that the gateway notices a client that reconnects immediately.
         self.table()
             .draining
-            .told(handle, Instant::now() + close_reason.after);
-        if handle.drain(
-            close_reason,
-            move_ms..move_ms.saturating_add(clock::millis(grace)),
-        ) {
+            .add(handle, Instant::now() + close_reason.after);
+
+        let close_ms = move_ms.saturating_add(clock::millis(grace));
+        if handle.drain(close_reason, move_ms..close_ms) {
             self.metrics().sent_away();
             // A second entry in the timer wheel, which closes the client when its grace is over.
             self.wheel.add(Arc::clone(handle), self.now_ms());
         } else {
-            self.table().draining.untold(handle);
+            self.table().draining.remove(handle);
         }
     }
 }

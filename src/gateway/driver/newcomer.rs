@@ -38,13 +38,16 @@ pub(crate) struct Newcomer<'a, T> {
 impl<T: Transport> Newcomer<'_, T> {
     /// Waits for the next message, until the deadline or a drain.
     pub(crate) async fn receive(&mut self) -> Step<ClientMessage> {
-        let (driver, limits) = (self.driver, self.driver.limits());
+        let driver = self.driver;
+        let limits = self.driver.limits();
+
         loop {
             let event = tokio::select! {
-                () = driver.table().draining.begun() => Err(driver.entrance.close_reason(CloseCode::Drain)),
-                event = self.deadline.limit(self.socket.receive()) => event.map_err(|_| CloseReason::unintroduced(limits)),
+                () = driver.table().draining.begun() => Err(driver.admission.close_reason(CloseCode::Drain)),
+                event = self.deadline.limit(self.socket.receive()) => event.map_err(|_| CloseReason::connect_timeout(limits)),
             };
             let event = event.map_err(DisconnectCause::Closed)?;
+
             if let Some(message) = message_in(event, &mut self.rate, limits.messages_burst, driver)?
             {
                 return Ok(message);
@@ -74,7 +77,7 @@ pub(super) fn message_in(
         _ if !rate.take(driver.limits().messages_per_second, burst, driver.now_ms()) => Err(
             DisconnectCause::Closed(CloseReason::too_fast(driver.limits())),
         ),
-        SocketEvent::Life => Ok(None),
+        SocketEvent::Control => Ok(None),
         SocketEvent::Message(message) => Ok(Some(message)),
     }
 }

@@ -27,7 +27,7 @@ pub(crate) trait Protocol<T: Transport>: Send + Sized {
     type Work: Send;
 
     /// Whether every input is a sign of life. Otherwise the protocol calls [`Handle::heard`].
-    const INPUT_IS_LIFE: bool = true;
+    const INPUT_PROVES_LIVENESS: bool = true;
 
     /// Frames that a client may send at once.
     fn frame_burst(limits: &ClientLimits) -> u32 {
@@ -57,7 +57,12 @@ pub(crate) trait Protocol<T: Transport>: Send + Sized {
 
     /// Adds a push for one of the client's registrations. Returns `false` if the client does not
     /// want it.
-    fn add_push(&mut self, of: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool;
+    fn add_push(
+        &mut self,
+        registration: &Handle,
+        push: OutgoingPush<'_>,
+        frames: &mut Frames,
+    ) -> bool;
 
     /// Adds the replies, encoded pushes and pings of a burst.
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step;
@@ -89,5 +94,5 @@ pub(crate) trait Protocol<T: Transport>: Send + Sized {
     }
 
     /// Last frames of the server; `None` if the client has left or reads nothing.
-    fn farewell(&self, end: &DisconnectCause) -> Option<Frames>;
+    fn closing_frames(&self, end: &DisconnectCause) -> Option<Frames>;
 }

@@ -17,9 +17,10 @@ use crate::tokens::TokenError;
 impl Driver {
     /// Ends a connection whose token is revoked.
     pub(super) fn check_token(&self, handle: &Handle) -> Step {
-        revoked(self.replica(), handle).map_or(Ok(()), |close_reason| {
-            Err(DisconnectCause::Closed(close_reason))
-        })
+        match revoked(self.replica(), handle) {
+            Some(close_reason) => Err(DisconnectCause::Closed(close_reason)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -49,11 +50,13 @@ async fn close_revoked(context: &PeerContext, user: &str) {
     let Ok(found) = context.replica.users(&[user]).await else {
         return;
     };
+
     let here = context.lease.epoch();
     let connections = found
         .into_iter()
         .flat_map(|at| at.value)
         .filter(|found| Some(found.id.epoch) == here);
+
     for handle in connections.filter_map(|found| context.table.get(found.id.serial)) {
         if let Some(close_reason) = revoked(&context.replica, &handle) {
             handle.close(close_reason);

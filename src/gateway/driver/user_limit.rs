@@ -28,24 +28,33 @@ use crate::peers::queries;
 const FORGET_WITHIN: Duration = Duration::from_secs(1);
 
 /// Time from the ping time-out until a dead connection is unregistered.
-const UNREGISTER: Duration = Duration::from_secs(1);
+const UNREGISTER_TIME: Duration = Duration::from_secs(1);
 
 /// Result of the search for dead connections.
-enum Room {
+enum ProbeOutcome {
     /// The directory has removed a connection that was in the way.
-    Made,
+    Freed,
     /// Living connections are in the way.
     Taken,
     /// The owner of the place is silent, can't be asked, or is about to lose the place.
     Unknown,
 }
 
+/// Refusal of a registration that dead connections may be behind.
+pub(super) struct RegistrationRefusal {
+    close_reason: CloseReason,
+    obstacle: Obstacle,
+}
+
 /// Refusal and its cause, if dead connections may be behind this end.
-pub(super) fn refusal(end: &DisconnectCause) -> Option<(CloseReason, Obstacle)> {
+pub(super) fn refusal(end: &DisconnectCause) -> Option<RegistrationRefusal> {
     let DisconnectCause::Closed(close_reason) = end else {
         return None;
     };
-    Some((close_reason.clone(), close_reason.obstacle()?))
+    Some(RegistrationRefusal {
+        close_reason: close_reason.clone(),
+        obstacle: close_reason.obstacle()?,
+    })
 }
 
 /// Repeats a refused registration if a dead connection made room for it. Otherwise returns the end
@@ -53,30 +62,32 @@ pub(super) fn refusal(end: &DisconnectCause) -> Option<(CloseReason, Obstacle)> 
 pub(super) async fn enter_again(
     driver: &Driver,
     refused: &Arc<Handle>,
-    refusal: (CloseReason, Obstacle),
+    refusal: RegistrationRefusal,
 ) -> Result<Arc<Handle>, DisconnectCause> {
     let search = async {
-        match refusal.1 {
+        match refusal.obstacle {
             Obstacle::Limit(_) => make_room(driver, &refused.client.user).await,
             Obstacle::Owner(owner) => probe_owner(driver, owner).await,
         }
     };
     let room = tokio::select! {
-        () = driver.table().draining.begun() => Room::Unknown,
+        () = driver.table().draining.begun() => ProbeOutcome::Unknown,
         room = search => room,
     };
-    match (room, refusal.1) {
-        (Room::Made, _) => {}
-        (Room::Unknown, Obstacle::Owner(_)) => {
+
+    match (room, refusal.obstacle) {
+        (ProbeOutcome::Freed, _) => {}
+        (ProbeOutcome::Unknown, Obstacle::Owner(_)) => {
             let why =
                 "a connection that may be dead holds the place; reconnect when it has timed out";
-            return Err(later(
+            return Err(with_reconnect_delay(
                 driver,
                 CloseReason::because(CloseCode::ConnectionLimit, why.to_owned()),
             ));
         }
         _ => return Err(turn_away(driver, refused, refusal)),
     }
+
     let topics = driver
         .table()
         .subscriptions()
@@ -85,6 +96,7 @@ pub(super) async fn enter_again(
     if refused.is_resuming() {
         handle.await_resumption();
     }
+
     driver.withdraw(Arc::clone(refused), Reason::Closed).await;
     driver.register(&handle, topics)?;
     Ok(handle)
@@ -95,11 +107,12 @@ pub(super) async fn enter_again(
 pub(super) fn turn_away(
     driver: &Driver,
     refused: &Handle,
-    refusal: (CloseReason, Obstacle),
+    refusal: RegistrationRefusal,
 ) -> DisconnectCause {
-    let (_, Obstacle::Limit(max)) = refusal else {
-        return DisconnectCause::Closed(refusal.0);
+    let Obstacle::Limit(max) = refusal.obstacle else {
+        return DisconnectCause::Closed(refusal.close_reason);
     };
+
     let apps = driver
         .replica()
         .directory()
@@ -115,54 +128,54 @@ pub(super) fn turn_away(
         } => "device",
         _ => "user",
     };
-    later(driver, CloseReason::crowded(of, max))
+
+    with_reconnect_delay(driver, CloseReason::connection_limit(of, max))
 }
 
 /// Delays the reconnect of a client until all connections that are dead now have timed out.
-fn later(driver: &Driver, close_reason: CloseReason) -> DisconnectCause {
+fn with_reconnect_delay(driver: &Driver, close_reason: CloseReason) -> DisconnectCause {
     let limits = driver.limits();
     let jitter_ms = millis(limits.reconnect_jitter);
     let jitter = Duration::from_millis(random::below(jitter_ms.max(1)));
     DisconnectCause::Closed(
-        close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter),
+        close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER_TIME + jitter),
     )
 }
 
 /// Has the gateway of a connection ping its client.
-async fn probe_owner(driver: &Driver, owner: ConnectionId) -> Room {
-    let (peers, ask) = (&driver.peers, GatewayAsk::Probe(owner));
-    let answer = match driver
-        .replica()
-        .sessions()
-        .value
-        .into_iter()
-        .find(|(epoch, ..)| *epoch == owner.epoch)
-    {
+async fn probe_owner(driver: &Driver, owner: ConnectionId) -> ProbeOutcome {
+    let peers = &driver.peers;
+    let ask = GatewayAsk::Probe(owner);
+
+    let mut sessions = driver.replica().sessions().value.into_iter();
+    let answer = match sessions.find(|(epoch, ..)| *epoch == owner.epoch) {
         _ if driver.peers.lease.epoch() == Some(owner.epoch) => {
             Some(queries::answer(peers, ask).await)
         }
         // A custom gateway answers for its connections with its lease.
-        Some((_, session, _)) if session.addresses.peer.is_none() => return Room::Taken,
+        Some((_, session, _)) if session.addresses.peer.is_none() => return ProbeOutcome::Taken,
         Some((epoch, session, _)) => {
             queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await
         }
         None => None,
     };
+
     match answer {
-        Some(GatewayAnswer::Probed(true)) => Room::Taken,
+        Some(GatewayAnswer::Probed(true)) => ProbeOutcome::Taken,
         Some(GatewayAnswer::Probed(false)) => once_forgotten(driver, owner).await,
-        _ => Room::Unknown,
+        _ => ProbeOutcome::Unknown,
     }
 }
 
 /// Pings the clients of a user at this gateway.
-async fn make_room(driver: &Driver, user: &str) -> Room {
+async fn make_room(driver: &Driver, user: &str) -> ProbeOutcome {
     let Some(epoch) = driver.peers.lease.epoch() else {
-        return Room::Unknown;
+        return ProbeOutcome::Unknown;
     };
     let Ok(found) = driver.replica().user(user).await else {
-        return Room::Unknown;
+        return ProbeOutcome::Unknown;
     };
+
     let deadline = Deadline::after(driver.limits().pong_timeout);
     let here = found
         .value
@@ -173,6 +186,7 @@ async fn make_room(driver: &Driver, user: &str) -> Room {
     let mut probes: FuturesUnordered<_> = handles
         .map(|(id, handle)| async move { is_gone(&handle, deadline).await.then_some(id) })
         .collect();
+
     let mut gone = None;
     while let Some(probed) = probes.next().await {
         gone = gone.or(probed);
@@ -181,9 +195,10 @@ async fn make_room(driver: &Driver, user: &str) -> Room {
             break;
         }
     }
+
     match gone {
         Some(id) => once_forgotten(driver, id).await,
-        None => Room::Taken,
+        None => ProbeOutcome::Taken,
     }
 }
 
@@ -198,14 +213,11 @@ async fn is_gone(handle: &Handle, deadline: Deadline) -> bool {
     handle.is_ending()
 }
 
-async fn once_forgotten(driver: &Driver, id: ConnectionId) -> Room {
-    if driver
-        .replica()
-        .is_forgotten(id, Deadline::after(FORGET_WITHIN))
-        .await
-    {
-        Room::Made
+async fn once_forgotten(driver: &Driver, id: ConnectionId) -> ProbeOutcome {
+    let deadline = Deadline::after(FORGET_WITHIN);
+    if driver.replica().is_forgotten(id, deadline).await {
+        ProbeOutcome::Freed
     } else {
-        Room::Unknown
+        ProbeOutcome::Unknown
     }
 }

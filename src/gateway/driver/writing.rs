@@ -26,12 +26,13 @@ pub(super) fn served<F: Future>(
     handle: &Handle,
     mut work: Pin<&mut F>,
 ) -> impl Future<Output = F::Output> {
-    poll_fn(
-        move |context| match handle.serial() > 0 && handle.may_serve() {
-            true => work.as_mut().poll(context),
-            false => Poll::Pending,
-        },
-    )
+    poll_fn(move |context| {
+        if handle.serial() > 0 && handle.may_serve() {
+            work.as_mut().poll(context)
+        } else {
+            Poll::Pending
+        }
+    })
 }
 
 impl<T: Transport> Connection<'_, T> {
@@ -41,15 +42,16 @@ impl<T: Transport> Connection<'_, T> {
         let mut position = 0;
         loop {
             let composed = {
-                let Some(of) = self.registrations().nth(position) else {
+                let Some(registration) = self.registrations().nth(position) else {
                     return Ok(());
                 };
-                let mut burst = of.take(T::FRAMING, |frames, push| {
-                    protocol.add_push(of, push, frames)
+                let mut burst = registration.take(T::FRAMING, |frames, push| {
+                    protocol.add_push(registration, push, frames)
                 });
                 if let Some(close_reason) = burst.close_reason {
                     return Err(DisconnectCause::Closed(close_reason));
                 }
+
                 match burst.confirms() {
                     Some(revision) => {
                         Either::Left(Box::pin(self.confirm(protocol, position, revision, burst)))
@@ -60,11 +62,13 @@ impl<T: Transport> Connection<'_, T> {
                     ))),
                 }
             };
+
             let (frames, sent) = composed.await;
             let written = match frames {
                 Ok(frames) => self.write(frames).await,
                 Err(end) => Err(end),
             };
+
             self.settle(position, sent, &written);
             written?;
             position += 1;
@@ -78,12 +82,12 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     fn settle(&self, position: usize, sent: InFlightPushes, written: &Step) {
-        let of = self.registration(position);
+        let registration = self.registration(position);
         match written {
-            Ok(()) => of.written(sent),
-            Err(DisconnectCause::Closed(_)) => of.unsent(sent),
+            Ok(()) => registration.written(sent),
+            Err(DisconnectCause::Closed(_)) => registration.unsent(sent),
             // A part may have reached the client.
-            Err(_) => of.in_doubt(sent),
+            Err(_) => registration.in_doubt(sent),
         }
     }
 
@@ -98,18 +102,21 @@ impl<T: Transport> Connection<'_, T> {
         if burst.pings.is_any() {
             self.driver.check_token(&self.handle)?;
         }
-        protocol.compose(burst, &mut frames).map(|()| frames)
+
+        protocol.compose(burst, &mut frames)?;
+        Ok(frames)
     }
 
     /// Waits until every push finds the grant and the subscriptions that a burst confirms. A
     /// replica that lags delays the client by `welcome_wait` at most.
     fn until_reachable(
         &self,
-        of: &Handle,
+        registration: &Handle,
         revision: Revision,
         burst: &Burst,
     ) -> impl Future<Output = ()> + Send {
-        let (driver, mut users) = (self.driver, Vec::new());
+        let driver = self.driver;
+        let mut users = Vec::new();
         let mut topics: Vec<_> = burst
             .replies
             .iter()
@@ -117,9 +124,15 @@ impl<T: Transport> Connection<'_, T> {
             .cloned()
             .collect();
         if burst.grant_notice.is_some() {
-            users.push(Arc::clone(&of.client.user));
-            topics.extend(driver.table().subscriptions().of_connection(of.serial()));
+            users.push(Arc::clone(&registration.client.user));
+            topics.extend(
+                driver
+                    .table()
+                    .subscriptions()
+                    .of_connection(registration.serial()),
+            );
         }
+
         async move {
             let confirmation = Confirmation {
                 revision,
@@ -141,27 +154,39 @@ impl<T: Transport> Connection<'_, T> {
         mut burst: Burst,
     ) -> (Step<Frames>, InFlightPushes) {
         let composed = async {
-            let (driver, mut frames) = (self.driver, T::frames());
+            let driver = self.driver;
+            let mut frames = T::frames();
             if burst.grant_notice.is_some() && !self.is_announced {
                 protocol.register_aliases(self).await?;
             }
-            let of = Arc::clone(self.registration(position));
-            self.until_reachable(&of, revision, &burst).await;
+
+            let registration = Arc::clone(self.registration(position));
+            self.until_reachable(&registration, revision, &burst).await;
+
             // A replica that has reached this revision knows all tokens that were revoked before.
             // For later revocations the gateway finds the connection by its user.
             driver.check_token(&self.handle)?;
-            if let Some(notice) = burst
-                .grant_notice
-                .filter(|_| self.listed().iter().any(|own| Arc::ptr_eq(own, &of)))
+
+            if let Some(notice) = burst.grant_notice
+                && self
+                    .listed()
+                    .iter()
+                    .any(|own| Arc::ptr_eq(own, &registration))
             {
-                driver.table().subscriptions().renamed(self.handle.serial());
-                upstream::announced(driver.upstream.as_ref(), &of, notice.former);
+                driver
+                    .table()
+                    .subscriptions()
+                    .bump_versions(self.handle.serial());
+                upstream::announced(driver.upstream.as_ref(), &registration, notice.former);
                 self.is_announced = true;
-                protocol.announce(&of, notice, &mut frames).await?;
+                protocol
+                    .announce(&registration, notice, &mut frames)
+                    .await?;
                 if notice.is_welcome() {
                     driver.metrics().welcomed(self.began.elapsed());
                 }
             }
+
             self.compose(protocol, &mut burst, frames)
         };
         (composed.await, burst.sent)
@@ -175,11 +200,13 @@ impl<T: Transport> Connection<'_, T> {
     pub(crate) fn write(&mut self, mut frames: Frames) -> impl Future<Output = Step> + Send {
         async move {
             let at_once = poll_fn(|context| {
-                Poll::Ready(match self.handle.may_serve() {
-                    true => self.socket.poll_write(&mut frames, context),
-                    false => Poll::Pending,
+                Poll::Ready(if self.handle.may_serve() {
+                    self.socket.poll_write(&mut frames, context)
+                } else {
+                    Poll::Pending
                 })
             });
+
             match at_once.await {
                 Poll::Ready(written) => written.map_err(|_| DisconnectCause::Gone(None)),
                 Poll::Pending => Box::pin(self.write_rest(frames)).await,
@@ -192,9 +219,12 @@ impl<T: Transport> Connection<'_, T> {
     /// be closed, the write may take `close_wait` at most. It ends immediately if the close reason
     /// forbids further writes; the client never receives the remaining bytes.
     async fn write_rest(&mut self, frames: Frames) -> Step {
-        let (driver, limits, handle) = (self.driver, self.driver.limits(), &self.handle);
+        let driver = self.driver;
+        let limits = self.driver.limits();
+        let handle = &self.handle;
         let registrations: Vec<_> = self.registrations().cloned().collect();
         handle.stalled();
+
         let ended = {
             let progress = || handle.responded(driver.now_ms());
             let writing = pin!(write_steadily(
@@ -204,6 +234,7 @@ impl<T: Transport> Connection<'_, T> {
                 progress
             ));
             let mut writing = served(handle, writing);
+
             loop {
                 tokio::select! {
                     biased;
@@ -213,13 +244,17 @@ impl<T: Transport> Connection<'_, T> {
                     }
                     () = handle.woken() => {}
                 }
-                let Some(close_reason) = registrations.iter().find_map(|of| of.close_reason())
+
+                let Some(close_reason) = registrations
+                    .iter()
+                    .find_map(|registration| registration.close_reason())
                 else {
                     continue;
                 };
                 if close_reason.stops_at_once() {
                     break close_reason;
                 }
+
                 let written = Deadline::after(limits.close_wait).limit(writing).await;
                 handle.wake();
                 return written
@@ -227,6 +262,7 @@ impl<T: Transport> Connection<'_, T> {
                     .map_err(|_| DisconnectCause::Gone(None));
             }
         };
+
         Err(if self.socket.is_torn() {
             DisconnectCause::Cut(ended.code)
         } else {

@@ -115,6 +115,7 @@ impl Frames {
             *self = others;
             return;
         }
+
         if let Some(labels) = others.labels.take() {
             let moved = labels
                 .0
@@ -147,9 +148,9 @@ impl Frames {
 
     /// Adds bytes that get no framing.
     pub(crate) fn raw(&mut self, parts: &[&[u8]]) {
-        parts
-            .iter()
-            .for_each(|part| self.bytes.extend_from_slice(part));
+        for part in parts {
+            self.bytes.extend_from_slice(part);
+        }
     }
 
     /// All bytes.
@@ -184,6 +185,7 @@ impl Frames {
                 written => self.written += written,
             }
         }
+
         stream.poll_flush(context)
     }
 

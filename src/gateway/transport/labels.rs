@@ -23,8 +23,8 @@ pub(crate) enum FrameLabel {
     Goodbye(u16, Duration),
 }
 
-/// Short name of a stream. If two topics of one client share a key, one of them gets a position
-/// that its stream does not have, which is a gap.
+/// Short name of a stream of stored messages. If two topics of one client share a key, one of them
+/// gets a position that its stream does not have, which is a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StreamKey(pub(super) u64);
 
@@ -34,10 +34,12 @@ impl StreamKey {
     /// Key of a topic by its name as the client has it, or of the inbox. The hash is FNV-1a,
     /// because all gateways and releases have to agree on it.
     pub(crate) fn of(topic: Option<&str>) -> Self {
-        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        let Some(hash) = topic.map(|topic| topic.bytes().fold(0xcbf2_9ce4_8422_2325, step)) else {
+        let Some(topic) = topic else {
             return Self::INBOX;
         };
+
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        let hash = topic.bytes().fold(0xcbf2_9ce4_8422_2325, step);
         Self(((hash ^ (hash >> KEY_BITS)) % (1 << KEY_BITS)).max(1))
     }
 

@@ -36,7 +36,7 @@ const UNREAD_MAX: usize = 256;
 pub(crate) enum SocketEvent {
     Message(ClientMessage),
     /// Control frame, which is a sign of life.
-    Life,
+    Control,
     /// End of the connection, with the code of the close frame if there was one.
     Closed(Option<u16>),
 }
@@ -145,7 +145,7 @@ pub(crate) async fn unread_close(socket: &mut impl Transport, within: Duration) 
         match deadline.limit(socket.receive()).await.ok()? {
             SocketEvent::Closed(code) => return code,
             SocketEvent::Message(ClientMessage::Invalid(_)) => return None,
-            SocketEvent::Message(_) | SocketEvent::Life => {}
+            SocketEvent::Message(_) | SocketEvent::Control => {}
         }
     }
     None
@@ -166,6 +166,7 @@ pub(crate) async fn write_steadily<S: Transport>(
             Poll::Pending if frames.written() > before => Poll::Ready(None),
             Poll::Pending => Poll::Pending,
         });
+
         match Deadline::after(stall).limit(step).await? {
             Some(written) => return written,
             None => progress(),
@@ -179,6 +180,7 @@ pub(crate) async fn write_steadily<S: Transport>(
 async fn linger(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), within: Duration) {
     let ignore = async {
         stream.shutdown().await?;
+
         let mut ignored = vec![0; 4 << 10];
         let mut bytes = 0;
         while bytes < IGNORED_BYTES_MAX {
@@ -189,6 +191,7 @@ async fn linger(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), within: Dura
         }
         io::Result::Ok(())
     };
+
     // In any case the socket is dropped next.
     let _ = Deadline::after(within).limit(ignore).await;
 }

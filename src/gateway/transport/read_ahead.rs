@@ -43,14 +43,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
             *ahead = (to.remaining() == 0).then(Box::default);
             return Poll::Ready(Ok(()));
         };
+
         let may_have_more = bytes.is_empty() || bytes.len() == bytes.capacity();
         if bytes.is_empty() {
             bytes.reserve(AHEAD_BYTES);
             ready!(pin!(stream.read_buf(&mut *bytes)).poll(context))?;
         }
+
         let count = bytes.len().min(to.remaining());
         to.put_slice(&bytes[..count]);
         bytes.advance(count);
+
         if !bytes.is_empty() {
             *ahead = Some(bytes);
         } else if may_have_more && to.remaining() == 0 {
@@ -100,7 +103,9 @@ mod tests {
             let sent: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let (mut client, server) = tokio::io::duplex(1 << 20);
             client.write_all(&sent).await.unwrap();
-            let (mut stream, mut small, mut got) = (ReadAhead::new(server), [0; 256], Vec::new());
+            let mut stream = ReadAhead::new(server);
+            let mut small = [0; 256];
+            let mut got = Vec::new();
             while let Some(count) =
                 tokio::task::unconstrained(stream.read(&mut small)).now_or_never()
             {

@@ -58,6 +58,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadThrottle<S> {
             }
             self.left = self.allowance;
         }
+
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(context, buf))?;
         let read = u32::try_from(buf.filled().len() - before).unwrap_or(u32::MAX);
@@ -110,7 +111,8 @@ mod tests {
             ..ClientLimits::default()
         };
         let mut paced = ReadThrottle::new(&[b'x'; 5000][..], &limits);
-        let (began, mut read) = (Instant::now(), [0; 1000]);
+        let began = Instant::now();
+        let mut read = [0; 1000];
         let mut seconds = Vec::new();
         for _ in 0..5 {
             paced.read_exact(&mut read).await.unwrap();

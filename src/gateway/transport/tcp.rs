@@ -51,7 +51,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpTransport<S> {
 
     const FRAMING: Framing = |bytes, kind, parts| {
         if matches!(kind, FrameKind::Text | FrameKind::Binary) {
-            parts.iter().for_each(|part| bytes.extend_from_slice(part));
+            for part in parts {
+                bytes.extend_from_slice(part);
+            }
         }
     };
 
@@ -64,6 +66,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpTransport<S> {
                     self.read.split_to(length).freeze(),
                 ));
             }
+
             self.read.reserve(self.read_buffer_bytes);
             if !matches!(self.stream.read_buf(&mut self.read).await, Ok(1..)) {
                 return SocketEvent::Closed(None);

@@ -46,6 +46,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         let inner =
             WebSocketStream::from_raw_socket(ReadAhead::new(stream), Role::Server, Some(config))
                 .now_or_never();
+
         Self {
             inner: inner.expect("there is no handshake to wait for"),
             torn: false,
@@ -56,6 +57,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
 /// Adds the header of a server's frame.
 fn header(bytes: &mut Vec<u8>, kind: FrameKind, length: usize) {
     const FINAL: u8 = 0x80;
+
     let opcode = match kind {
         FrameKind::Text => 1,
         FrameKind::Binary => 2,
@@ -63,6 +65,7 @@ fn header(bytes: &mut Vec<u8>, kind: FrameKind, length: usize) {
         FrameKind::Ping => 9,
     };
     bytes.push(FINAL | opcode);
+
     match length {
         short @ 0..=125 => bytes.push(short as u8),
         medium @ 126..=0xffff => {
@@ -81,7 +84,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for WebSocket<S> {
 
     const FRAMING: Framing = |bytes, kind, parts| {
         header(bytes, kind, parts.iter().map(|part| part.len()).sum());
-        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+        for part in parts {
+            bytes.extend_from_slice(part);
+        }
     };
 
     const KEEPS_MESSAGES: bool = true;
@@ -94,7 +99,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for WebSocket<S> {
             Some(Ok(Message::Close(frame))) => {
                 SocketEvent::Closed(Some(frame.map_or(NO_STATUS, |frame| frame.code.into())))
             }
-            Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => SocketEvent::Life,
+            Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {
+                SocketEvent::Control
+            }
             Some(Err(Error::Capacity(_))) => invalid(FrameError::TooLarge),
             Some(Err(Error::Utf8(_))) => invalid(FrameError::Utf8),
             Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => {
@@ -113,12 +120,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for WebSocket<S> {
         if frames.is_empty() {
             return Poll::Ready(Ok(()));
         }
+
         if !frames.is_begun()
             // After a protocol error tungstenite has nothing to write.
             && let Err(Error::Io(error)) = ready!(self.inner.poll_flush_unpin(context))
         {
             return Poll::Ready(Err(error));
         }
+
         let written = frames.poll_write_to(Pin::new(self.inner.get_mut()), context);
         self.torn = frames.is_torn();
         written

@@ -30,6 +30,7 @@ impl BodyCoding {
                 HeaderValue::from_static("chunked"),
             );
         }
+
         let (head, tail) = self.around(start.len());
         [head.as_bytes(), start, tail].concat()
     }

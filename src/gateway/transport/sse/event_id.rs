@@ -55,6 +55,7 @@ impl EventId {
             seq: parts.next()?.parse().ok()?,
             ..Self::default()
         };
+
         for part in parts {
             match part.split_once('~')? {
                 ("", "") => id.is_partial = true,
@@ -98,10 +99,11 @@ impl EventId {
     /// Sets or removes a position. The topic that was quiet for the longest time makes room.
     pub(crate) fn set_position(&mut self, stream: StreamKey, position: Option<Position>) {
         self.positions.retain(|(key, _)| *key != stream);
-        self.positions
-            .reserve_exact(usize::from(position.is_some()));
-        self.positions
-            .extend(position.map(|position| (stream, position)));
+        if let Some(position) = position {
+            self.positions.reserve_exact(1);
+            self.positions.push((stream, position));
+        }
+
         let mut topics = self
             .positions
             .iter()
@@ -119,9 +121,9 @@ impl EventId {
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.token, self.seq)?;
-        self.positions
-            .iter()
-            .try_for_each(|(key, position)| write!(f, ".{:x}~{position}", key.0))?;
+        for (key, position) in &self.positions {
+            write!(f, ".{:x}~{position}", key.0)?;
+        }
         f.write_str(if self.is_partial { ".~" } else { "" })
     }
 }
@@ -159,7 +161,8 @@ mod tests {
             changes in prop::collection::vec((0..40_usize, prop::option::weighted(0.9, 0..1_u64 << 53)), 0..200),
         ) {
             let key = |number| StreamKey::of((number > 0).then(|| format!("räum\r\n.~{number}")).as_deref());
-            let (mut id, mut latest) = (EventId::default(), HashMap::new());
+            let mut id = EventId::default();
+            let mut latest = HashMap::new();
             id.set_token(&"A".repeat(TOKEN_BYTES_MAX));
             id.set_seq(u64::MAX);
             for (number, offset) in changes {

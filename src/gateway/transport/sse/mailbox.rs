@@ -55,6 +55,7 @@ impl Mailboxes {
             .expect("a secret is longer than a key");
         let queue = Arc::default();
         self.0.lock().insert(key, Arc::clone(&queue));
+
         Mailbox {
             all: Arc::clone(self),
             key,
@@ -72,16 +73,14 @@ impl Mailboxes {
 }
 
 impl Queue {
-    fn add(
-        &mut self,
-        ClientPost {
+    fn add(&mut self, post: ClientPost, bytes_max: usize) -> PostOutcome {
+        let ClientPost {
             first,
             frames,
             close,
             ..
-        }: ClientPost,
-        bytes_max: usize,
-    ) -> PostOutcome {
+        } = post;
+
         let next = self.last + 1;
         let Some(repeated) = next.checked_sub(first) else {
             return PostOutcome::Early { next };
@@ -94,6 +93,7 @@ impl Queue {
         if self.events.len() >= FRAMES_MAX || self.bytes() >= bytes_max {
             return PostOutcome::Full;
         }
+
         let waiting = self.events.len();
         let new = frames
             .into_iter()
@@ -101,12 +101,17 @@ impl Queue {
         self.events
             .extend(new.map(|frame| SocketEvent::Message(ClientMessage::Text(frame.into()))));
         self.last += (self.events.len() - waiting) as u64;
-        self.events
-            .extend(close.map(|code| SocketEvent::Closed(Some(code))));
-        if self.events.len() == waiting {
-            self.events.push_back(SocketEvent::Life);
+
+        if let Some(code) = close {
+            self.events.push_back(SocketEvent::Closed(Some(code)));
         }
-        self.reader.take().into_iter().for_each(Waker::wake);
+        if self.events.len() == waiting {
+            self.events.push_back(SocketEvent::Control);
+        }
+
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
         PostOutcome::Taken {
             next: self.last + 1,
         }
@@ -132,7 +137,9 @@ impl Mailbox {
         if let Some(event) = queue.events.pop_front() {
             return Poll::Ready(event);
         }
-        (queue.events, queue.reader) = (VecDeque::new(), Some(context.waker().clone()));
+
+        queue.events = VecDeque::new();
+        queue.reader = Some(context.waker().clone());
         Poll::Pending
     }
 }
@@ -188,7 +195,7 @@ mod tests {
         let text = |text: &str| SocketEvent::Message(ClientMessage::Text(text.into()));
         assert_eq!(
             take_all(&mailbox),
-            [text("a"), text("b"), SocketEvent::Life, text("c")]
+            [text("a"), text("b"), SocketEvent::Control, text("c")]
         );
         let all = Arc::clone(&mailbox.all);
         drop(mailbox);
@@ -197,7 +204,8 @@ mod tests {
 
     #[test]
     fn a_mailbox_that_is_not_read_fills_up() {
-        let (mailbox, large) = (Arc::<Mailboxes>::default().open(), "x".repeat(1001));
+        let mailbox = Arc::<Mailboxes>::default().open();
+        let large = "x".repeat(1001);
         assert_eq!(
             post(&mailbox, 1, &["a", &large]),
             PostOutcome::TooLarge {

@@ -124,14 +124,21 @@ fn add_event(bytes: &mut Vec<u8>, parts: &[&[u8]]) {
 
 /// Copies events into one piece of the body, and turns their labels into fields.
 fn encode(frames: &Frames, id: &mut EventId, writes_ids: bool, coding: BodyCoding) -> Frames {
-    let (events, mut fields) = (frames.as_bytes(), Vec::new());
+    let events = frames.as_bytes();
+    let mut fields = Vec::new();
     for labels in frames.labels().chunk_by(|a, b| a.0 == b.0) {
         let text = fields_of(labels.iter().map(|(_, label)| label), id, writes_ids);
         // The fields stand before the empty line that ends the event.
-        fields.extend(labels[0].0.checked_sub(1).map(|end| (end, text)));
+        if let Some(end) = labels[0].0.checked_sub(1) {
+            fields.push((end, text));
+        }
     }
+
     let length = events.len() + fields.iter().map(|(_, text)| text.len()).sum::<usize>();
-    let ((head, tail), mut complete, mut copied) = (coding.around(length), frames.empty_copy(), 0);
+    let (head, tail) = coding.around(length);
+    let mut complete = frames.empty_copy();
+    let mut copied = 0;
+
     complete.reserve(head.len() + length + tail.len());
     complete.raw(&[head.as_bytes()]);
     for (end, text) in fields {
@@ -166,6 +173,7 @@ fn fields_of<'a>(
             FrameLabel::Goodbye(..) => prefix = FINAL_PREFIX,
         }
     }
+
     if writes_ids {
         format!("id: {prefix}{id}\n")
     } else {
@@ -184,10 +192,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
             let (code, reason) = payload
                 .split_first_chunk()
                 .expect("a close frame begins with its code");
-            let (code, reason) = (
-                u16::from_be_bytes(*code),
-                json!(String::from_utf8_lossy(reason)),
-            );
+            let code = u16::from_be_bytes(*code);
+            let reason = json!(String::from_utf8_lossy(reason));
             add_event(
                 bytes,
                 &[format!(r#"{{"type":"closed","code":{code},"reason":{reason}}}"#).as_bytes()],
@@ -213,17 +219,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
 
     fn receive(&mut self) -> impl Future<Output = SocketEvent> + Send {
         poll_fn(|context| {
-            match self
-                .mailbox
-                .as_ref()
-                .map(|mailbox| mailbox.poll_next(context))
+            if let Some(mailbox) = &self.mailbox
+                && let Poll::Ready(event) = mailbox.poll_next(context)
             {
-                Some(Poll::Ready(event)) => Poll::Ready(event),
-                // A client sends nothing after its request, so any result is the end.
-                _ => Pin::new(&mut self.stream)
-                    .poll_read(context, &mut ReadBuf::new(&mut [0]))
-                    .map(|_| SocketEvent::Closed(None)),
+                return Poll::Ready(event);
             }
+
+            // A client sends nothing after its request, so any result is the end.
+            Pin::new(&mut self.stream)
+                .poll_read(context, &mut ReadBuf::new(&mut [0]))
+                .map(|_| SocketEvent::Closed(None))
         })
     }
 
@@ -238,13 +243,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
             self.is_torn = frames.is_torn();
             return written;
         }
+
         let mut id = self.id.clone();
         let mut complete = encode(frames, &mut id, self.writes_ids, self.coding);
         let written = complete.poll_write_to(Pin::new(&mut self.stream), context);
         self.is_torn = complete.is_torn();
+
         // Frames of which nothing is written may still be taken back.
         if complete.is_begun() || complete.is_empty() {
-            (*frames, self.id) = (complete, id);
+            *frames = complete;
+            self.id = id;
         }
         written
     }
