@@ -16,7 +16,7 @@ use crate::metrics::GatewayMetrics;
 use crate::presence::topics::Presence;
 use crate::recovery::event_cache::EventCache;
 use crate::recovery::resume::{HandOvers, ResumeTokenKey, SilentGateways};
-use crate::recovery::streams::Streams;
+use crate::recovery::streams::StoredStreams;
 use crate::replica::Replica;
 use crate::session::registrar::RegistrarCommand;
 use crate::settings::Settings;
@@ -27,7 +27,7 @@ use crate::transport::sse::mailbox::Mailboxes;
 #[derive(Debug)]
 pub(crate) struct PeerContext {
     pub(crate) settings: Arc<Settings>,
-    pub(crate) common: Arc<ConnectionContext>,
+    pub(crate) connection_context: Arc<ConnectionContext>,
     pub(crate) table: Arc<ConnectionTable>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) replica: Arc<Replica>,
@@ -47,7 +47,7 @@ pub(crate) struct PeerContext {
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,
     pub(crate) store: Arc<dyn MessageStore>,
     /// Stored messages for clients.
-    pub(crate) streams: Arc<Streams>,
+    pub(crate) streams: Arc<StoredStreams>,
     /// Session streams of processes with their own clients.
     pub(crate) carrier: Arc<Carrier>,
 }
@@ -67,18 +67,18 @@ impl PeerContext {
             settings.advertise_api.as_deref().map(Into::into),
             table.draining.follow(),
         ));
-        let common = Arc::new(ConnectionContext::new(&settings, &lease, metrics));
+        let connection_context = Arc::new(ConnectionContext::new(&settings, &lease, metrics));
         let presence = Arc::new(Presence::new(
             Arc::clone(&table),
             Arc::clone(&replica),
             Arc::clone(&lease),
             &links,
         ));
-        let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
-        let (process, directory) = (
-            telemetry::process_name("gateway", &settings.id),
-            replica.directory().clone(),
-        );
+        let event_cache = Lock::default();
+        let resume_key = ResumeTokenKey::default();
+
+        let process = telemetry::process_name("gateway", &settings.id);
+        let directory = replica.directory().clone();
         let user = StoreUser {
             process,
             view: Arc::clone(&replica) as _,
@@ -86,16 +86,17 @@ impl PeerContext {
             node: None,
         };
         let store = Arc::new(SelectedStore::new(&settings.message_store, user));
-        let streams = Arc::new(Streams::new(
+        let streams = Arc::new(StoredStreams::new(
             Arc::clone(&replica),
             Arc::clone(&table),
             Arc::<SelectedStore>::clone(&store),
-            common.metrics.clone(),
+            connection_context.metrics.clone(),
         ));
+
         let pushes = PushTally::default();
         Self {
             settings,
-            common,
+            connection_context,
             table,
             lease,
             replica,

@@ -31,10 +31,10 @@ const BYTES_PER_PLACE: usize = 8 << 10;
 
 /// Progress of a frame.
 #[derive(Debug)]
-enum Progress {
+enum FrameStage {
     Read,
     InOutboxes(PendingBatch),
-    InStream(EnteredDeliveries),
+    InSessionStream(EnteredDeliveries),
 }
 
 /// Frames of a link, from their arrival until they have entered.
@@ -53,7 +53,7 @@ impl Arrivals<'_> {
     async fn take(
         &mut self,
         request: io::Result<LinkRequest>,
-    ) -> io::Result<Option<(DeliveryBatch, Progress)>> {
+    ) -> io::Result<Option<(DeliveryBatch, FrameStage)>> {
         let batch = DeliveryBatch::from(request?);
         if batch.sender().is_some() && !self.claim.hold(batch.route).await {
             return Err(io::Error::other("a later link has replaced this one"));
@@ -66,14 +66,15 @@ impl Arrivals<'_> {
 
         let Some(id) = batch.stream else {
             let unordered = self.lanes.add(self.version, batch);
-            return Ok(unordered.map(|batch| (batch, Progress::Read)));
+            return Ok(unordered.map(|batch| (batch, FrameStage::Read)));
         };
+
         let stream = self.deliveries.carrier.stream(id);
         let trace = batch.trace.as_deref();
         let entered = stream.map(|to| to.enter(&batch.deliveries, trace, batch.is_cutover));
         Ok(Some((
             batch,
-            Progress::InStream(entered.unwrap_or_default()),
+            FrameStage::InSessionStream(entered.unwrap_or_default()),
         )))
     }
 }
@@ -81,15 +82,17 @@ impl Arrivals<'_> {
 /// Serves the link of the process `from`. With `open_max` open frames the link is not read. Frames
 /// that were read are carried out even if the link ends, so that no broadcast stops halfway.
 pub(crate) async fn serve(
-    (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
-    (from, version): (&str, u8),
+    mut reader: FrameReader<ReadHalf>,
+    writer: WriteHalf,
+    from: &str,
+    version: u8,
     deliveries: &Deliveries,
     claim: RouteClaim<'_>,
     open_max: usize,
 ) -> io::Result<()> {
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let early = &answers.downgrade();
-    let finish = |batch, progress| finish(deliveries, (from, version), batch, progress, early);
+    let finish = |batch, stage| finish(deliveries, from, version, batch, stage, early);
     let mut arrivals = Arrivals {
         deliveries,
         version,
@@ -111,6 +114,7 @@ pub(crate) async fn serve(
                 arrivals.bytes.yield_if_due().await;
                 reader.next::<LinkRequest>().await
             };
+
             tokio::select! {
                 biased;
                 Some((places, answer)) = finishing.next() => {
@@ -123,14 +127,18 @@ pub(crate) async fn serve(
                     let entered: Vec<(DeliveryBatch, PendingBatch)> = entered;
                     arrivals.lanes.finish(lane, entered.iter().map(|(batch, _)| batch));
                     for (batch, pending) in entered {
-                        finishing.push(finish(batch, Progress::InOutboxes(pending)));
+                        finishing.push(finish(batch, FrameStage::InOutboxes(pending)));
                     }
                 }
                 first = read, if has_room => {
-                    let mut next = first.transpose().or_else(|| answers.take().and(None));
+                    let mut next = first.transpose();
+                    if next.is_none() {
+                        answers = None;
+                    }
+
                     while let Some(request) = next {
                         match arrivals.take(request).await {
-                            Ok(Some((batch, progress))) => finishing.push(finish(batch, progress)),
+                            Ok(Some((batch, stage))) => finishing.push(finish(batch, stage)),
                             Ok(None) => {}
                             Err(error) => {
                                 ended = Err(error);
@@ -153,6 +161,7 @@ pub(crate) async fn serve(
         }
         ended
     };
+
     let write = async move { framed::write_all(writer, &mut queue, WRITE_STALL).await };
     let (read, written) = own_wakes::absorbing(pin!(join(read, write))).await;
     read.and(written)
@@ -161,9 +170,10 @@ pub(crate) async fn serve(
 /// Waits for the results of a frame. Returns its places, and the answer.
 async fn finish(
     deliveries: &Deliveries,
-    (from, version): (&str, u8),
+    from: &str,
+    version: u8,
     batch: DeliveryBatch,
-    progress: Progress,
+    stage: FrameStage,
     answers: &mpsc::WeakSender<Encoded<LinkAnswer>>,
 ) -> (usize, Encoded<LinkAnswer>) {
     let answer_early = |results| {
@@ -175,10 +185,10 @@ async fn finish(
     let on_early: OnEarlyResults<'_> = batch.takes_early_results.then_some(&answer_early);
 
     let all = &batch.deliveries;
-    let results = match progress {
-        Progress::Read => deliveries.deliver(all, || (), on_early).await,
-        Progress::InOutboxes(pending) => deliveries.results(all, pending, on_early).await,
-        Progress::InStream(entered) => entered.results(all, on_early).await,
+    let results = match stage {
+        FrameStage::Read => deliveries.deliver(all, || (), on_early).await,
+        FrameStage::InOutboxes(pending) => deliveries.results(all, pending, on_early).await,
+        FrameStage::InSessionStream(entered) => entered.results(all, on_early).await,
     };
 
     hops::handled(
@@ -207,7 +217,9 @@ async fn enter_in_order(
     batches: Vec<DeliveryBatch>,
 ) -> Vec<(DeliveryBatch, PendingBatch)> {
     let is_broadcast = |batch: &DeliveryBatch| batch.deliveries.iter().all(Delivery::is_broadcast);
-    let (mut pending, mut bytes) = (Vec::with_capacity(batches.len()), EnteredBytes::default());
+    let mut pending = Vec::with_capacity(batches.len());
+    let mut bytes = EnteredBytes::default();
+
     for run in batches.chunk_by(|one, next| is_broadcast(one) && is_broadcast(next)) {
         let all = match run {
             [lone] => Cow::Borrowed(&lone.deliveries[..]),
@@ -222,8 +234,12 @@ async fn enter_in_order(
             run.iter()
                 .map(|batch| entered.take_first(batch.deliveries.len())),
         );
-        all.iter().for_each(|delivery| bytes.add(delivery));
+
+        for delivery in all.iter() {
+            bytes.add(delivery);
+        }
         bytes.yield_if_due().await;
     }
+
     batches.into_iter().zip(pending).collect()
 }

@@ -26,8 +26,8 @@ use routes::Routes;
 const WRITE_QUEUE: usize = 256;
 
 /// Maximum callers that have not said who they are, in all and from one address.
-const STRANGERS_MAX: usize = 1024;
-const STRANGERS_PER_ADDRESS_MAX: u32 = 256;
+const UNIDENTIFIED_MAX: usize = 1024;
+const UNIDENTIFIED_PER_ADDRESS_MAX: u32 = 256;
 
 /// Longest time of one write. A longer one means that the other side does not read.
 const WRITE_STALL: Duration = Duration::from_secs(5);
@@ -41,37 +41,44 @@ pub(super) async fn listen(
     stop: CancellationToken,
 ) {
     let streams_max = context.settings.peers.streams_max;
-    let strangers = CallerLimit::new(STRANGERS_MAX, STRANGERS_PER_ADDRESS_MAX);
+    let unidentified = CallerLimit::new(UNIDENTIFIED_MAX, UNIDENTIFIED_PER_ADDRESS_MAX);
     let routes = Arc::new(Routes::default());
-    let mut streams = JoinSet::new();
+    let mut links = JoinSet::new();
+
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            Some(ended) = streams.join_next() => {
+            Some(ended) = links.join_next() => {
                 if let Err(error) = ended {
                     tracing::error!(%error, "the task of a peer stream broke");
                 }
             }
-            (stream, from) = listener.accept(), if streams.len() < streams_max => {
-                let Some(permit) = strangers.take(from.ip()) else {
-                    context.common.metrics.peer_refused(&io::ErrorKind::QuotaExceeded.into());
+            (stream, from) = listener.accept(), if links.len() < streams_max => {
+                let Some(permit) = unidentified.take(from.ip()) else {
+                    context.connection_context.metrics.peer_refused(&io::ErrorKind::QuotaExceeded.into());
                     continue;
                 };
-                let (me, context, deliveries) = (Arc::clone(&me), Arc::clone(&context), Arc::clone(&deliveries));
+
+                let me = Arc::clone(&me);
+                let context = Arc::clone(&context);
+                let deliveries = Arc::clone(&deliveries);
                 let routes = Arc::clone(&routes);
-                streams.spawn(async move {
-                    if let Err(error) = serve((stream, permit), &me, &context, &deliveries, &routes).await {
+
+                links.spawn(async move {
+                    if let Err(error) = serve(stream, permit, &me, &context, &deliveries, &routes).await {
                         tracing::debug!(%from, %error, "a peer stream ended");
                     }
                 });
             }
         }
     }
-    streams.shutdown().await;
+
+    links.shutdown().await;
 }
 
 async fn serve(
-    (stream, permit): (Stream, CallerPermit),
+    stream: Stream,
+    permit: CallerPermit,
     me: &Identity,
     context: &PeerContext,
     deliveries: &Deliveries,
@@ -79,12 +86,14 @@ async fn serve(
 ) -> io::Result<()> {
     let limits = &context.settings.peers;
     let refused = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+
     // A sender opens its next link only after it has given this one up.
     let claim = routes.claim();
     let greeted = greet(stream, me, None)
         .await
-        .inspect_err(|error| context.common.metrics.peer_refused(error))?;
+        .inspect_err(|error| context.connection_context.metrics.peer_refused(error))?;
     drop(permit);
+
     match greeted {
         IncomingLink::Http(_) => refused("a gateway serves HTTP on its other listeners"),
         IncomingLink::Raft(_) => refused("a gateway takes no part in replication"),
@@ -97,8 +106,10 @@ async fn serve(
         } => match hello.purpose {
             Purpose::Link => {
                 link::serve(
-                    (reader, writer),
-                    (&hello.from, version),
+                    reader,
+                    writer,
+                    &hello.from,
+                    version,
                     deliveries,
                     claim,
                     limits.deliveries_max,
@@ -106,7 +117,7 @@ async fn serve(
                 .await
             }
             Purpose::Ask => {
-                queries::serve((reader, writer), version, context, limits.questions_max).await
+                queries::serve(reader, writer, version, context, limits.questions_max).await
             }
             // The caller only wanted the answer to its hello.
             Purpose::Identify => Ok(()),

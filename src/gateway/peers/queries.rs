@@ -42,23 +42,27 @@ const CALLS_MAX: usize = 100_000;
 /// Answers the queries of a link, in any order. With `open_max` open ones beside calls and waits,
 /// the link is not read. The end of the link cancels its calls.
 pub(crate) async fn serve(
-    (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
+    mut reader: FrameReader<ReadHalf>,
+    writer: WriteHalf,
     version: u8,
     context: &PeerContext,
     open_max: usize,
 ) -> io::Result<()> {
     let finish = async |id: u64, ask| (id, answer(context, ask).await);
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
+
     let read = async move {
-        let (mut open, mut open_calls) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut open = FuturesUnordered::new();
+        let mut open_calls = FuturesUnordered::new();
         let mut cancellations = HashMap::<u64, AbortHandle, Hashing>::default();
+
         loop {
             let (id, answer) = tokio::select! {
                 asked = reader.next::<QueryRequest>(), if open.len() < open_max => {
                     let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else { return Ok(()) };
                     match ask {
                         ask if is_lasting(&ask) && open_calls.len() >= CALLS_MAX => {
-                            context.common.metrics.limit_exceeded("open_calls");
+                            context.connection_context.metrics.limit_exceeded("open_calls");
                             (id, GatewayAnswer::Called(Obstacle::Busy.into()))
                         }
                         ask if is_lasting(&ask) => {
@@ -68,7 +72,9 @@ pub(crate) async fn serve(
                             continue;
                         }
                         GatewayAsk::CancelCall(call) => {
-                            cancellations.get(&call).into_iter().for_each(AbortHandle::abort);
+                            if let Some(cancellation) = cancellations.get(&call) {
+                                cancellation.abort();
+                            }
                             (id, GatewayAnswer::Noted)
                         }
                         ask => {
@@ -83,16 +89,16 @@ pub(crate) async fn serve(
                     (id, answer)
                 }
             };
-            if answers
-                .send(framed::encode(&QueryAnswer::new(version, id, answer)))
-                .await
-                .is_err()
-            {
+
+            let frame = framed::encode(&QueryAnswer::new(version, id, answer));
+            if answers.send(frame).await.is_err() {
                 return Ok(());
             }
         }
     };
-    tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
+
+    tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL))?;
+    Ok(())
 }
 
 /// Whether a query can stay open for minutes.
@@ -107,6 +113,7 @@ async fn carry_out(context: &PeerContext, ask: GatewayAsk) -> GatewayAnswer {
     let GatewayAsk::Call(call) = ask else {
         return Box::pin(answer(context, ask)).await;
     };
+
     GatewayAnswer::Called(match call.attachment {
         Some(_) => Box::pin(context.carrier.call(call)).await,
         None => {
@@ -136,6 +143,7 @@ pub(crate) async fn ask(
             .await
             .ok();
     }
+
     context.links.ask_session(epoch, session, ask, within).await
 }
 
@@ -148,7 +156,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             let limit = TOPICS_MAX.min(limit as usize);
             let mut counts = subscriptions.counts(&prefix);
             counts.retain(|(topic, _)| scope::has_prefix(topic, &prefix));
-            GatewayAnswer::Most(most(counts, limit))
+            GatewayAnswer::Most(largest(counts, limit))
         }
         GatewayAsk::Counts(topics) => GatewayAnswer::Counts(
             topics
@@ -191,7 +199,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             proof,
             user,
             stops,
-        } => GatewayAnswer::Offer(resume::resumable(context, (serial, &proof), &user, stops).await),
+        } => GatewayAnswer::Offer(resume::resumable(context, serial, &proof, &user, stops).await),
         GatewayAsk::Resume {
             serial,
             proof,
@@ -200,7 +208,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             onward,
         } => {
             let (missed, state) =
-                resume::hand_over(context, (serial, &proof), &user, seq, onward).await;
+                resume::hand_over(context, serial, &proof, &user, seq, onward).await;
             GatewayAnswer::HandOver(missed, state)
         }
         GatewayAsk::LastEvent { topic, store: None } => {
@@ -213,7 +221,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             context
                 .event_cache
                 .lock()
-                .store(topic, event, context.common.now_ms());
+                .store(topic, event, context.connection_context.now_ms());
             GatewayAnswer::LastEvent(None)
         }
         GatewayAsk::Carried(id, ask) => Box::pin(ask_process(context, id, *ask)).await,
@@ -234,7 +242,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             known_at,
             messages,
         } => {
-            resume::look_into(&context.table, serial, &user, known_at, &messages);
+            resume::check_late_broadcasts(&context.table, serial, &user, known_at, &messages);
             GatewayAnswer::Noted
         }
         GatewayAsk::PushStats => GatewayAnswer::PushStats(context.pushes.stats(
@@ -264,6 +272,7 @@ async fn ask_process(context: &PeerContext, id: AttachmentId, ask: GatewayAsk) -
     else {
         return context.carrier.ask(id, ask).await;
     };
+
     let whole = |known| {
         context.carrier.ask(
             id,
@@ -285,19 +294,18 @@ fn topics_of(context: &PeerContext, connections: &[ConnectionId]) -> Vec<(Arc<st
             .get(id.serial)
             .is_some_and(|handle| handle.belongs_to(id.epoch))
     };
+
     let mut counts = BTreeMap::new();
-    for topic in connections
-        .iter()
-        .filter(is_here)
-        .flat_map(|id| context.table.subscriptions().of_connection(id.serial))
-    {
-        *counts.entry(topic).or_default() += 1;
+    for id in connections.iter().filter(is_here) {
+        for topic in context.table.subscriptions().of_connection(id.serial) {
+            *counts.entry(topic).or_default() += 1;
+        }
     }
-    most(counts.into_iter().collect(), TOPICS_MAX)
+    largest(counts.into_iter().collect(), TOPICS_MAX)
 }
 
 /// Topics with their numbers of subscribers, the largest first, then by name.
-fn most(counts: Vec<(Arc<str>, u64)>, limit: usize) -> Vec<(Arc<str>, u64)> {
+fn largest(counts: Vec<(Arc<str>, u64)>, limit: usize) -> Vec<(Arc<str>, u64)> {
     let mut most = BinaryHeap::with_capacity(limit + 1);
     for (topic, count) in counts {
         most.push((Reverse(count), topic));
@@ -305,6 +313,7 @@ fn most(counts: Vec<(Arc<str>, u64)>, limit: usize) -> Vec<(Arc<str>, u64)> {
             most.pop();
         }
     }
+
     most.into_sorted_vec()
         .into_iter()
         .map(|(Reverse(count), topic)| (topic, count))

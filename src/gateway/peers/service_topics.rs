@@ -32,6 +32,7 @@ pub(super) async fn change(
     let Some(handle) = found.filter(|handle| handle.belongs_to(id.epoch)) else {
         return Subscribed::Gone;
     };
+
     let mut changed = topics.to_vec();
     let decision = if begins {
         TopicDecision::Subscribed
@@ -46,22 +47,25 @@ pub(super) async fn change(
                 || handle.spare_position(topic).is_some()
         });
     }
-    let result = match begins {
-        true if handle.is_ending() => Ok(0),
-        true => subscribe(context, &handle, topics, identity, deadline).await,
-        false => Ok(context.replica.revision()),
+
+    let result = if !begins {
+        Ok(context.replica.revision())
+    } else if handle.is_ending() {
+        Ok(0)
+    } else {
+        subscribe(context, &handle, topics, identity, deadline).await
     };
     let revision = match result {
         Ok(revision) => revision,
-        Err(why) => {
-            let (code, why, temporary) = why.into_parts();
+        Err(error) => {
             return Subscribed::Refused {
-                code: code.to_owned(),
-                why,
-                temporary,
+                code: error.code.to_owned(),
+                why: error.why,
+                temporary: error.temporary,
             };
         }
     };
+
     if !begins {
         context.table.subscriptions().unsubscribe(id.serial, topics);
         handle.close_streams(topics);
@@ -70,6 +74,7 @@ pub(super) async fn change(
         // Pushes to these topics do not wait for the detached client.
         handle.record_miss();
     }
+
     if !handle.decide(&changed, Some(decision)) || handle.is_ending() {
         return Subscribed::Gone;
     }
@@ -92,10 +97,17 @@ async fn subscribe(
     deadline: Deadline,
 ) -> Result<Revision, SubscriptionError> {
     let streams = open_streams(context, handle, topics, adapt).await;
-    let (mut subscription, commit) =
-        UnconfirmedSubscription::asked(&context.table, Arc::clone(handle), topics.to_vec())
-            .inspect_err(|_| handle.confirm_streams(streams))?;
+    let asked =
+        UnconfirmedSubscription::with_receiver(&context.table, Arc::clone(handle), topics.to_vec());
+    let (mut subscription, commit) = match asked {
+        Ok(asked) => asked,
+        Err(error) => {
+            handle.confirm_streams(streams);
+            return Err(error);
+        }
+    };
     subscription.streams = streams;
+
     // A client that moves during the wait takes its new topics along.
     let added = subscription.added.clone();
     handle.decide(&added, Some(TopicDecision::Subscribed));
@@ -105,19 +117,20 @@ async fn subscribe(
         // entered.
         context.table.leave_topics(handle.serial());
     }
+
     let result = deadline
         .limit(confirmed(&*context.replica, commit, topics))
         .await;
-    let refuse = |_: &SubscriptionError| {
-        handle.decide(&added, None);
-    };
     if streams.is_some() {
         // The streams go on since the commit, and only now every push finds them.
         handle.check_streams();
     }
+
+    let result = result.map_err(|_| SubscriptionError::no_leader())?;
+    if result.is_err() {
+        handle.decide(&added, None);
+    }
     result
-        .map_err(|_| SubscriptionError::no_leader())?
-        .inspect_err(refuse)
 }
 
 /// Begins the streams of topics that are new to a client, if it follows all.
@@ -130,12 +143,14 @@ async fn open_streams(
     if !handle.follows_all_streams() || topics.len() > handle.subscriptions_max() {
         return None;
     }
+
     let is_new = |name: &str| !context.streams.is_subscribed(handle, name);
     let new = topics.iter().filter(|topic| is_new(scope::bare(topic)));
     let starts = new
         .map(|topic| (scope::bare(topic).into(), adapt(handle.usual_start(topic))))
         .collect();
     let mut openings = context.streams.openings(handle, starts).await;
+
     // The client may have subscribed itself meanwhile.
     openings.retain(|opening| is_new(&opening.name));
     handle.open_streams(openings)
@@ -150,11 +165,13 @@ pub(crate) async fn catch_up(
     latest: TopicDecisions,
 ) -> bool {
     let mut added = Vec::new();
-    for (topic, decision) in latest
-        .into_iter()
-        .filter(|(topic, decision)| known.get(topic) != Some(decision))
-    {
-        let (topics, subscriptions) = ([topic], context.table.subscriptions());
+    for (topic, decision) in latest {
+        if known.get(&topic) == Some(&decision) {
+            continue;
+        }
+
+        let topics = [topic];
+        let subscriptions = context.table.subscriptions();
         match decision {
             TopicDecision::Subscribed if !subscriptions.has(handle.serial(), &topics[0]) => {
                 added.extend(topics);
@@ -165,17 +182,19 @@ pub(crate) async fn catch_up(
         }
         handle.decide(&topics, Some(decision));
     }
+
+    if added.is_empty() {
+        return false;
+    }
+
     let deadline = Deadline::after(context.settings.registrar.register_wait);
-    if !added.is_empty()
-        && subscribe(context, handle, &added, Start::on_return, deadline)
-            .await
-            .is_err()
-    {
+    let subscribed = subscribe(context, handle, &added, Start::on_return, deadline).await;
+    if subscribed.is_err() {
         handle.record_unknown_topics();
         tracing::warn!(
             serial = handle.serial(),
             "a client that has resumed lacks topics of a service"
         );
     }
-    !added.is_empty()
+    true
 }

@@ -52,6 +52,7 @@ impl DirectoryMeta {
         for (_, former) in self.users.extract_if(.., |user, _| !users.contains(user)) {
             former.lookups.abort();
         }
+
         for &user in users {
             if !self.users.contains_key(user) {
                 let (lookups, handle) = stream::abortable(lookups_of(replica, user));
@@ -65,6 +66,7 @@ impl DirectoryMeta {
                 );
             }
         }
+
         while self.next().now_or_never().flatten().is_some() {}
     }
 
@@ -84,14 +86,9 @@ impl DirectoryMeta {
     /// Subscriber with the metadata that the directory has.
     pub(super) fn apply(&self, subscriber: &Subscriber) -> Subscriber {
         let mut shown = subscriber.clone();
-        let replacements = self
-            .users
-            .get(&shown.member.user)
-            .and_then(|user| user.replacements.as_ref());
-        if let Some((_, meta)) = replacements
-            .into_iter()
-            .flatten()
-            .find(|(id, _)| *id == shown.member.id)
+        if let Some(user) = self.users.get(&shown.member.user)
+            && let Some(replacements) = &user.replacements
+            && let Some((_, meta)) = replacements.iter().find(|(id, _)| *id == shown.member.id)
         {
             shown.member.meta.clone_from(meta);
         }

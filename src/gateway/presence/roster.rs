@@ -37,7 +37,7 @@ pub(super) enum PresenceState {
 /// Presence of a topic as clients last received it.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    told: Option<Arc<PresenceState>>,
+    last_sent: Option<Arc<PresenceState>>,
     /// Listed subscribers that have left, with the end of their grace.
     departed: BTreeMap<ConnectionId, Instant>,
 }
@@ -74,12 +74,13 @@ struct Entry<'a> {
 
 impl Roster {
     pub(super) fn has_begun(&self) -> bool {
-        self.told.is_some()
+        self.last_sent.is_some()
     }
 
     /// Whether a viewer would find this connection in the presence, as far as it lists any.
     pub(super) fn shows(&self, id: ConnectionId) -> bool {
-        !matches!(self.told.as_deref(), Some(PresenceState::Members(members)) if !members.contains_key(&id))
+        let members = self.last_sent.as_deref().and_then(PresenceState::members);
+        members.is_none_or(|members| members.contains_key(&id))
     }
 
     /// Time at which [`Self::update`] has news although no gateway has any.
@@ -93,14 +94,20 @@ impl Roster {
         &mut self,
         mut reported: PresenceState,
         now: Instant,
-        of: (&str, Revision),
+        topic: &str,
+        revision: Revision,
     ) -> Option<String> {
-        let before = self.told.take();
+        let before = self.last_sent.take();
         let mut departed = std::mem::take(&mut self.departed);
+
         if let PresenceState::Members(members) = &mut reported {
             // The old gateway may list a connection for a moment after its client has resumed.
-            let replaced: BTreeSet<_> = members.values().filter_map(|of| of.replaces).collect();
+            let replaced: BTreeSet<_> = members
+                .values()
+                .filter_map(|subscriber| subscriber.replaces)
+                .collect();
             members.retain(|id, _| !replaced.contains(id));
+
             let listed = before
                 .as_deref()
                 .and_then(PresenceState::members)
@@ -114,19 +121,20 @@ impl Roster {
                 }
             }
         }
-        let after = &**self.told.insert(Arc::new(reported));
+
+        let after = &**self.last_sent.insert(Arc::new(reported));
         let frame = match (before.as_deref().filter(|before| *before != after)?, after) {
             (PresenceState::Members(before), PresenceState::Members(after)) => {
                 Frame::change(before, after)
             }
             (_, after) => Frame::whole(after),
         };
-        Some(frame.encode(of))
+        Some(frame.encode(topic, revision))
     }
 
     /// Frame for a viewer that is new or behind.
     pub(super) fn whole(&self, topic: &Arc<str>, revision: Revision) -> Option<Arc<PresenceFrame>> {
-        let state = Arc::clone(self.told.as_ref()?);
+        let state = Arc::clone(self.last_sent.as_ref()?);
         let topic = Arc::clone(topic);
         let bytes = state
             .members()
@@ -134,8 +142,9 @@ impl Roster {
             .flat_map(BTreeMap::values)
             .map(entry_bytes)
             .sum();
+
         Some(PresenceFrame::new(bytes, move || {
-            Frame::whole(&state).encode((&topic, revision))
+            Frame::whole(&state).encode(&topic, revision)
         }))
     }
 }
@@ -154,7 +163,12 @@ impl<'a> Frame<'a> {
     fn whole(state: &'a PresenceState) -> Self {
         match state {
             PresenceState::Members(members) => Self {
-                state: Some(members.values().map(|of| entry(of, None)).collect()),
+                state: Some(
+                    members
+                        .values()
+                        .map(|subscriber| entry(subscriber, None))
+                        .collect(),
+                ),
                 ..Self::default()
             },
             PresenceState::Count(count) => Self {
@@ -168,14 +182,20 @@ impl<'a> Frame<'a> {
     fn change(before: &'a Subscribers, after: &'a Subscribers) -> Self {
         let joins = after
             .values()
-            .filter(|of| before.get(&of.member.id) != Some(of));
+            .filter(|subscriber| before.get(&subscriber.member.id) != Some(subscriber));
         let joins = joins
-            .map(|of| entry(of, of.replaces.filter(|old| before.contains_key(old))))
+            .map(|subscriber| {
+                entry(
+                    subscriber,
+                    subscriber.replaces.filter(|old| before.contains_key(old)),
+                )
+            })
             .collect();
         let leaves = before
             .values()
-            .filter(|of| !after.contains_key(&of.member.id))
-            .map(|of| entry(of, None));
+            .filter(|subscriber| !after.contains_key(&subscriber.member.id))
+            .map(|subscriber| entry(subscriber, None));
+
         Self {
             joins: Some(joins),
             leaves: Some(leaves.collect()),
@@ -183,7 +203,7 @@ impl<'a> Frame<'a> {
         }
     }
 
-    fn encode(self, (topic, revision): (&'a str, Revision)) -> String {
+    fn encode(self, topic: &'a str, revision: Revision) -> String {
         serde_json::to_string(&Self {
             topic: scope::bare(topic),
             revision,
@@ -203,29 +223,25 @@ fn entry_bytes(Subscriber { member, status, .. }: &Subscriber) -> usize {
 }
 
 fn entry(subscriber: &Subscriber, replaces: Option<ConnectionId>) -> (String, Entry<'_>) {
-    let Subscriber {
-        member:
-            Member {
-                id,
-                user,
-                device,
-                meta,
-            },
-        status,
-        ..
-    } = subscriber;
     // These texts came from JSON, so the conversion succeeds.
-    let [meta, status] = [meta, status].map(|text| serde_json::from_str(text.as_deref()?).ok());
-    (
-        id.to_string(),
-        Entry {
-            user: scope::bare(user),
-            device,
-            meta,
-            status,
-            replaces: replaces.map(|id| id.to_string()),
-        },
-    )
+    fn raw(text: Option<&str>) -> Option<&RawValue> {
+        serde_json::from_str(text?).ok()
+    }
+
+    let Member {
+        id,
+        user,
+        device,
+        meta,
+    } = &subscriber.member;
+    let entry = Entry {
+        user: scope::bare(user),
+        device,
+        meta: raw(meta.as_deref()),
+        status: raw(subscriber.status.as_deref()),
+        replaces: replaces.map(|id| id.to_string()),
+    };
+    (id.to_string(), entry)
 }
 
 #[cfg(test)]
@@ -257,7 +273,7 @@ mod tests {
 
     fn update(roster: &mut Roster, state: PresenceState, now: Instant) -> Option<Value> {
         roster
-            .update(state, now, ("room", 9))
+            .update(state, now, "room", 9)
             .map(|frame| serde_json::from_str(&frame).unwrap())
     }
 
@@ -267,7 +283,9 @@ mod tests {
 
     #[test]
     fn a_subscriber_leaves_after_its_grace_and_not_if_it_is_back_by_then() {
-        let (mut roster, start, a) = (Roster::default(), Instant::now(), json!({"user": "a"}));
+        let mut roster = Roster::default();
+        let start = Instant::now();
+        let a = json!({"user": "a"});
         assert_eq!(update(&mut roster, list(&[(1, 0), (2, 0)]), start), None);
         assert_eq!(
             update(&mut roster, list(&[(3, 0)]), start),
@@ -295,7 +313,8 @@ mod tests {
             [list(&[]), list(&[(2, 1)])],
             [list(&[(1, 0), (2, 1)]), list(&[(2, 1)])],
         ] {
-            let (mut roster, now) = (Roster::default(), Instant::now());
+            let mut roster = Roster::default();
+            let now = Instant::now();
             update(&mut roster, list(&[(1, 0)]), now);
             let frames: Vec<_> = reports
                 .into_iter()
@@ -317,7 +336,8 @@ mod tests {
 
     #[test]
     fn a_large_topic_has_only_a_count_and_no_grace() {
-        let (mut roster, now) = (Roster::default(), Instant::now());
+        let mut roster = Roster::default();
+        let now = Instant::now();
         update(&mut roster, list(&[(1, 0)]), now);
         update(&mut roster, list(&[]), now);
         let count = json!({"type": "presence", "topic": "room", "count": 1001, "revision": 9});

@@ -70,10 +70,12 @@ impl SentLists {
 
         let hashes: BTreeMap<_, _> = members
             .iter()
-            .map(|of| (of.member.id, self.hash(of)))
+            .map(|subscriber| (subscriber.member.id, self.hash(subscriber)))
             .collect();
         if let Some(SentList { hashes: former, .. }) = before {
-            members.retain(|of| former.get(&of.member.id) != hashes.get(&of.member.id));
+            members.retain(|subscriber| {
+                former.get(&subscriber.member.id) != hashes.get(&subscriber.member.id)
+            });
             *left = Some(
                 former
                     .into_keys()
@@ -81,6 +83,7 @@ impl SentLists {
                     .collect(),
             );
         }
+
         *cursor = Some(self.keep(SentList {
             version: *version,
             hashes,
@@ -110,11 +113,7 @@ impl SentLists {
         let now = Instant::now();
 
         let mut lists = self.lists.lock();
-        while lists
-            .pop_expired(now)
-            .or_else(|| lists.pop_if_full(ANSWERS_MAX))
-            .is_some()
-        {}
+        while lists.pop_expired(now).is_some() || lists.pop_if_full(ANSWERS_MAX).is_some() {}
         lists.insert(cursor, list, now + KEPT_FOR);
         cursor
     }
@@ -167,7 +166,11 @@ mod tests {
         else {
             panic!()
         };
-        let members = members.map(|all| all.iter().map(|of| of.member.id.serial).collect());
+        let members = members.map(|all| {
+            all.iter()
+                .map(|subscriber| subscriber.member.id.serial)
+                .collect()
+        });
         (
             members,
             left.map(|all| all.iter().map(|id| id.serial).collect()),

@@ -27,6 +27,7 @@ pub(crate) async fn changed(
     let subscriptions = table.subscriptions();
     // Subscribed before the check below, so that no change is missed.
     let mut changes = subscriptions.changed.follow(Arc::clone(topic));
+
     loop {
         let version = subscriptions.version(topic);
         let count = subscriptions.count(topic) as u64;
@@ -35,6 +36,7 @@ pub(crate) async fn changed(
             let listed = is_small
                 .then(|| list(table, topic, None, PRESENCE_MEMBERS_MAX))
                 .filter(|(_, more)| !more);
+
             // A connection that is about to be registered, or resumes, counts as a subscriber, but
             // is no member yet.
             let count = listed
@@ -45,6 +47,7 @@ pub(crate) async fn changed(
                 .flat_map(|(members, _)| members)
                 .filter_map(|of| shown(table, of))
                 .collect();
+
             return GatewayAnswer::Subscribers {
                 version,
                 count,
@@ -53,6 +56,7 @@ pub(crate) async fn changed(
                 cursor: None,
             };
         }
+
         if deadline.limit(changes.next()).await.is_err() {
             return GatewayAnswer::Subscribers {
                 version,
@@ -78,6 +82,7 @@ fn shown(table: &ConnectionTable, member: Member) -> Option<Subscriber> {
     let meta = table
         .meta(&handle)
         .filter(|meta| meta.len() <= PRESENCE_META_BYTES_MAX);
+
     Some(Subscriber {
         member: Member { meta, ..member },
         status,
@@ -95,19 +100,21 @@ pub(crate) fn list(
 ) -> (Vec<Member>, bool) {
     let subscribers = table.subscriptions().of(topic);
     let first = after.map_or(0, |after| after.saturating_add(1));
+
     // The directory lists a client that has signed in under a later serial.
     let renamed = (scope::app_of(topic).is_some() && table.has_successors()).then(|| {
         subscribers
-            .from(0)
+            .iter()
             .map(|serial| table.listed(serial))
             .filter(|serial| *serial >= first)
             .collect::<BTreeSet<_>>()
     });
-    let unchanged = renamed.is_none().then(|| subscribers.from(first));
+    let unchanged = renamed.is_none().then(|| subscribers.iter_from(first));
     let mut serials = renamed
         .into_iter()
         .flatten()
         .chain(unchanged.into_iter().flatten());
+
     let mut members = Vec::new();
     let member = |handle: Arc<Handle>| {
         let user = Arc::clone(&handle.client.user);
@@ -122,14 +129,15 @@ pub(crate) fn list(
             meta: None,
         })
     };
+
     while members.len() < limit {
         let Some(serial) = serials.next() else { break };
-        members.extend(
-            table
-                .get(serial)
-                .filter(|handle| !handle.is_ending())
-                .and_then(member),
-        );
+        if let Some(handle) = table.get(serial)
+            && !handle.is_ending()
+            && let Some(member) = member(handle)
+        {
+            members.push(member);
+        }
     }
     (members, serials.next().is_some())
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
+use futures_util::future::{AbortHandle, Abortable, Aborted, BoxFuture, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Serial, Session};
@@ -68,7 +68,7 @@ pub(crate) struct Presence {
 #[derive(Debug)]
 struct Viewers {
     _place: Arc<TopicPlace>,
-    told: BTreeSet<Serial>,
+    up_to_date: BTreeSet<Serial>,
     /// Clients that have not received a list yet, and the start of their wait.
     new: BTreeMap<Serial, Instant>,
 }
@@ -82,6 +82,12 @@ struct GatewaySubscribers {
     version: Option<u64>,
 }
 
+/// Pause after the failed queries to one gateway.
+struct Backoff {
+    failures: u32,
+    retry_at: Instant,
+}
+
 /// Query that waits for its answer.
 type PendingQuery = BoxFuture<'static, (Epoch, Option<GatewayAnswer>)>;
 
@@ -92,10 +98,8 @@ impl Presence {
         lease: Arc<Lease>,
         links: &QueryLinks,
     ) -> Self {
-        let (tasks, links) = (
-            TaskSet::new("presence of topics"),
-            Arc::new(CallLinks::new(links)),
-        );
+        let tasks = TaskSet::new("presence of topics");
+        let links = Arc::new(CallLinks::new(links));
         let places = TopicPlaces::new(WATCHED_MAX);
         Self {
             watched: Lock::default(),
@@ -118,21 +122,22 @@ impl Presence {
     /// the whole list, and then the changes.
     pub(crate) fn show(self: &Arc<Self>, place: Arc<TopicPlace>, serial: Serial) {
         let topic = &Arc::clone(&place.topic);
-        let (mut watched, changed) = (self.watched.lock(), &self.table.subscriptions().changed);
+        let mut watched = self.watched.lock();
+        let changed = &self.table.subscriptions().changed;
+
         let is_new = !watched.contains_key(topic);
         let nobody = Viewers {
             _place: place,
-            told: BTreeSet::new(),
+            up_to_date: BTreeSet::new(),
             new: BTreeMap::new(),
         };
         let viewers = watched.entry(Arc::clone(topic)).or_insert(nobody);
-        viewers.told.remove(&serial);
+        viewers.up_to_date.remove(&serial);
         viewers.new.insert(serial, Instant::now());
+
         if is_new {
-            let (in_directory, here) = (
-                self.replica.pin_topic(topic),
-                changed.follow(Arc::clone(topic)),
-            );
+            let in_directory = self.replica.pin_topic(topic);
+            let here = changed.follow(Arc::clone(topic));
             self.tasks.run(
                 TopicWatcher::new(Arc::downgrade(self), Arc::clone(topic)).run(in_directory, here),
             );
@@ -144,8 +149,9 @@ impl Presence {
     /// Selects the topics whose subscribers a client sees.
     pub(crate) fn seen_by(&self, serial: Serial, topics: &[Arc<str>]) -> Vec<Arc<str>> {
         let watched = self.watched.lock();
-        let sees =
-            |viewers: &Viewers| viewers.told.contains(&serial) || viewers.new.contains_key(&serial);
+        let sees = |viewers: &Viewers| {
+            viewers.up_to_date.contains(&serial) || viewers.new.contains_key(&serial)
+        };
         topics
             .iter()
             .filter(|topic| watched.get(*topic).is_some_and(sees))
@@ -161,8 +167,8 @@ struct TopicWatcher {
     known: BTreeMap<Epoch, GatewaySubscribers>,
     under_way: BTreeMap<Epoch, AbortHandle>,
     pending_queries: FuturesUnordered<Abortable<PendingQuery>>,
-    /// Gateways whose last query has failed, with the number of failures and the next attempt.
-    failed: BTreeMap<Epoch, (u32, Instant)>,
+    /// Gateways whose last query has failed.
+    failed: BTreeMap<Epoch, Backoff>,
     directory_meta: DirectoryMeta,
     roster: Roster,
 }
@@ -185,11 +191,11 @@ impl TopicWatcher {
     /// changes of its gateways and of its subscribers here.
     async fn run(mut self, mut in_directory: NameChanges, mut here: NameChanges) {
         let first_wait = Deadline::after(FIRST_WAIT);
-        while let Some(presence) = self
-            .presence
-            .upgrade()
-            .filter(|presence| self.retain_viewers(presence))
-        {
+        while let Some(presence) = self.presence.upgrade() {
+            if !self.retain_viewers(&presence) {
+                return;
+            }
+
             let window = Deadline::after(WINDOW);
             let complete = self.query_gateways(&presence, first_wait);
             self.follow_meta(&presence.replica);
@@ -197,33 +203,38 @@ impl TopicWatcher {
                 || self.roster.has_begun()
                 || first_wait.has_passed()
             {
-                self.tell(&presence);
+                self.notify_viewers(&presence);
             }
+
             let has_newcomers = presence
                 .watched
                 .lock()
                 .get(&self.topic)
                 .is_some_and(|of| !of.new.is_empty());
             drop(presence);
+
             let waiting = self
                 .failed
                 .iter()
                 .filter(|(epoch, _)| !self.under_way.contains_key(epoch));
             let due = waiting
-                .map(|(_, (_, at))| *at)
+                .map(|(_, backoff)| backoff.retry_at)
                 .chain(has_newcomers.then(Instant::now));
             let due = due.chain(self.roster.next_departure()).min();
+
             tokio::select! {
                 () = in_directory.next() => {}
                 () = here.next() => {}
                 Some(()) = self.directory_meta.next() => {}
-                Some(answered) = self.pending_queries.next() => answered.into_iter().for_each(|of| self.take(of)),
+                Some(answered) = self.pending_queries.next() => self.record_answer(answered),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
+
+            // Further answers within the window go into the same frame.
             loop {
                 tokio::select! {
                     biased;
-                    Some(answered) = self.pending_queries.next() => answered.into_iter().for_each(|of| self.take(of)),
+                    Some(answered) = self.pending_queries.next() => self.record_answer(answered),
                     () = window.passed() => break,
                 }
             }
@@ -236,10 +247,12 @@ impl TopicWatcher {
         let Some(viewers) = watched.get_mut(&self.topic) else {
             return false;
         };
+
         let stays = |serial: &Serial| presence.table.subscriptions().has(*serial, &self.topic);
-        viewers.told.retain(stays);
+        viewers.up_to_date.retain(stays);
         viewers.new.retain(|serial, _| stays(serial));
-        let any = !viewers.told.is_empty() || !viewers.new.is_empty();
+
+        let any = !viewers.up_to_date.is_empty() || !viewers.new.is_empty();
         if !any {
             watched.remove(&self.topic);
         }
@@ -258,10 +271,12 @@ impl TopicWatcher {
             // A node is about to name the gateways.
             return false;
         }
+
         // A custom gateway without a stream takes no queries.
         gateways.retain(|(_, session)| {
             session.addresses.peer.is_some() || session.attachment.is_some()
         });
+
         let stays = |epoch: &Epoch| {
             gateways
                 .binary_search_by_key(epoch, |(other, _)| *other)
@@ -269,21 +284,23 @@ impl TopicWatcher {
         };
         self.known.retain(|epoch, _| stays(epoch));
         self.failed.retain(|epoch, _| stays(epoch));
-        self.under_way
-            .extract_if(.., |epoch, _| !stays(epoch))
-            .for_each(|(_, query)| query.abort());
+        for (_, query) in self.under_way.extract_if(.., |epoch, _| !stays(epoch)) {
+            query.abort();
+        }
+
         for (epoch, session) in &gateways {
             if !self.under_way.contains_key(epoch)
                 && self
                     .failed
                     .get(epoch)
-                    .is_none_or(|(_, at)| *at <= Instant::now())
+                    .is_none_or(|backoff| backoff.retry_at <= Instant::now())
             {
                 let (query, handle) = abortable(self.ask(presence, *epoch, session));
                 self.pending_queries.push(query);
                 self.under_way.insert(*epoch, handle);
             }
         }
+
         gateways
             .iter()
             .all(|(epoch, _)| self.known.contains_key(epoch))
@@ -296,30 +313,30 @@ impl TopicWatcher {
         if presence.lease.epoch() == Some(epoch) {
             let table = Arc::clone(&presence.table);
             return Box::pin(async move {
-                (
-                    epoch,
-                    Some(
-                        subscribers::changed(&table, &topic, known, Deadline::after(OWN_WAIT))
-                            .await,
-                    ),
-                )
+                let deadline = Deadline::after(OWN_WAIT);
+                let answer = subscribers::changed(&table, &topic, known, deadline).await;
+                (epoch, Some(answer))
             });
         }
-        let (links, session) = (Arc::clone(&presence.links), Arc::clone(session));
+
+        let links = Arc::clone(&presence.links);
+        let session = Arc::clone(session);
         Box::pin(async move {
-            (
-                epoch,
-                links.subscribers((epoch, &session), topic, known).await,
-            )
+            let answer = links.subscribers((epoch, &session), topic, known).await;
+            (epoch, answer)
         })
     }
 
-    fn take(&mut self, (epoch, answer): (Epoch, Option<GatewayAnswer>)) {
+    fn record_answer(&mut self, answered: Result<(Epoch, Option<GatewayAnswer>), Aborted>) {
+        let Ok((epoch, answer)) = answered else {
+            return;
+        };
+
         self.under_way.remove(&epoch);
         let failures = self
             .failed
             .remove(&epoch)
-            .map_or(0, |(failures, _)| failures);
+            .map_or(0, |backoff| backoff.failures);
         let Some(GatewayAnswer::Subscribers {
             version,
             count,
@@ -329,8 +346,12 @@ impl TopicWatcher {
         }) = answer
         else {
             let pause = random::jittered(WINDOW * (1 << failures.min(DOUBLINGS_MAX)), 0.2);
-            self.failed
-                .insert(epoch, (failures.saturating_add(1), Instant::now() + pause));
+            let backoff = Backoff {
+                failures: failures.saturating_add(1),
+                retry_at: Instant::now() + pause,
+            };
+            self.failed.insert(epoch, backoff);
+
             // The query has spent its cursor, and the next one may reach another carrier.
             if let Some(known) = self.known.get_mut(&epoch) {
                 known.version = None;
@@ -340,13 +361,17 @@ impl TopicWatcher {
 
         let known = self.known.entry(epoch).or_default();
         known.version = Some(cursor.unwrap_or(version));
+
         let Some(members) = members else { return };
         known.count = count;
-        if left.is_none() {
-            known.members.clear();
-        }
-        for id in left.iter().flatten() {
-            known.members.remove(id);
+        match &left {
+            Some(left) => {
+                for id in left {
+                    known.members.remove(id);
+                }
+            }
+            // The answer has the whole list.
+            None => known.members.clear(),
         }
         known
             .members
@@ -368,6 +393,7 @@ impl TopicWatcher {
                 .value
                 .is_some_and(|session| session.attachment.is_some())
         };
+
         let of_own_servers = self
             .known
             .iter()
@@ -379,7 +405,7 @@ impl TopicWatcher {
     }
 
     /// Sends the changes to the viewers, and the whole list to new viewers.
-    fn tell(&mut self, presence: &Presence) {
+    fn notify_viewers(&mut self, presence: &Presence) {
         let reported = if let Some(count) = self.excess() {
             PresenceState::Count(count)
         } else {
@@ -390,17 +416,20 @@ impl TopicWatcher {
                     .collect(),
             )
         };
+
         let revision = presence.replica.revision();
         let change = self
             .roster
-            .update(reported, Instant::now(), (&self.topic, revision))
+            .update(reported, Instant::now(), &self.topic, revision)
             .map(Arc::from);
-        let (told, new) = {
+
+        let (up_to_date, new) = {
             let mut watched = presence.watched.lock();
             let Some(viewers) = watched.get_mut(&self.topic) else {
                 return;
             };
-            let told = viewers.told.clone();
+            let up_to_date = viewers.up_to_date.clone();
+
             let is_due = |serial: &Serial, since: &mut Instant| {
                 since.elapsed() >= FIRST_WAIT || is_listed(&self.roster, &presence.table, *serial)
             };
@@ -409,14 +438,14 @@ impl TopicWatcher {
                 .extract_if(.., is_due)
                 .map(|(serial, _)| serial)
                 .collect();
-            viewers.told.extend(&new);
-            (told, new)
+            viewers.up_to_date.extend(&new);
+            (up_to_date, new)
         };
 
         let Some(state) = self.roster.whole(&self.topic, revision) else {
             return;
         };
-        let earlier = told
+        let earlier = up_to_date
             .iter()
             .filter(|_| change.is_some())
             .map(|serial| (*serial, change.as_ref()));
@@ -434,10 +463,10 @@ impl TopicWatcher {
 /// Whether the list contains the new viewer itself. Its own gateway reports a client shortly after
 /// its subscription.
 fn is_listed(roster: &Roster, table: &ConnectionTable, serial: Serial) -> bool {
-    let bound = table.get(serial).and_then(|handle| handle.grant());
-    bound.is_none_or(|bound| {
+    let grant = table.get(serial).and_then(|handle| handle.grant());
+    grant.is_none_or(|grant| {
         roster.shows(ConnectionId {
-            epoch: bound.epoch,
+            epoch: grant.epoch,
             serial,
         })
     })
@@ -477,7 +506,7 @@ mod tests {
             })
         };
         let mut take = |answer| {
-            watch.take((1, answer));
+            watch.record_answer(Ok((1, answer)));
             let known = &watch.known[&1];
             (
                 known.members.keys().map(|id| id.serial).collect::<Vec<_>>(),

@@ -84,11 +84,13 @@ impl UserFollowers {
             .first()
             .and_then(|user| scope::app_of(user))
             .unwrap_or_default();
+
         let mine = by_client.entry(client).or_default();
         let mut all = mine.clone();
         all.extend(users.iter().cloned());
         let added = all.len() - mine.len();
         let of_app = by_app.get(app).unwrap_or(&0) + added;
+
         let refused = if all.len() > USERS_OF_CLIENT_MAX {
             Some(FollowError::Client)
         } else if of_app > PAIRS_MAX
@@ -104,6 +106,7 @@ impl UserFollowers {
             }
             return Err(refused);
         }
+
         *mine = all;
         self.pairs.fetch_add(added, Ordering::Relaxed);
         if added > 0 {
@@ -117,6 +120,7 @@ impl UserFollowers {
                 .insert(client, None);
             dirty.insert(Arc::clone(user));
         }
+
         drop(state);
         self.news.notify_one();
         Ok(())
@@ -145,6 +149,7 @@ impl UserFollowers {
                 _ => drop(state.by_app.remove(app)),
             }
         }
+
         if let Some(followers) = state.users.get_mut(user) {
             followers.remove(&client);
             if followers.is_empty() {
@@ -158,14 +163,16 @@ impl UserFollowers {
         if self.pairs.load(Ordering::Relaxed) == 0 {
             return;
         }
+
         self.changed_at.store(revision, Ordering::Relaxed);
         if events
             .iter()
             .any(|event| matches!(event, Event::SessionEnded { .. }))
         {
             // The event does not list the users of the session, so all are looked up.
-            return self.missed_some();
+            return self.note_watch_gap();
         }
+
         let mut state = self.state();
         let State { users, dirty, .. } = &mut *state;
         let before = dirty.len();
@@ -174,6 +181,7 @@ impl UserFollowers {
             .filter_map(Event::user)
             .filter_map(|user| users.get_key_value(user));
         dirty.extend(changed.map(|(user, _)| Arc::clone(user)));
+
         if dirty.len() > before {
             drop(state);
             self.news.notify_one();
@@ -181,7 +189,7 @@ impl UserFollowers {
     }
 
     /// Marks all followed users, because changes may have been missed.
-    pub(crate) fn missed_some(&self) {
+    pub(crate) fn note_watch_gap(&self) {
         let mut state = self.state();
         let all: Vec<_> = state.users.keys().cloned().collect();
         state.dirty.extend(all);
@@ -201,10 +209,11 @@ impl UserFollowers {
             .into_iter()
             .map(|(client, users)| (*client, users.clone()))
             .collect();
+
         for (client, users) in gone {
-            users
-                .iter()
-                .for_each(|user| self.remove(&mut state, client, user));
+            for user in &users {
+                self.remove(&mut state, client, user);
+            }
         }
     }
 
@@ -213,8 +222,8 @@ impl UserFollowers {
         let mut news: BTreeMap<Serial, Vec<_>> = BTreeMap::new();
         let mut state = self.state();
         for (user, is_online) in known {
-            for (client, told) in state.users.get_mut(user).into_iter().flatten() {
-                if told.replace(*is_online) != Some(*is_online) {
+            for (client, last_sent) in state.users.get_mut(user).into_iter().flatten() {
+                if last_sent.replace(*is_online) != Some(*is_online) {
                     news.entry(*client)
                         .or_default()
                         .push((Arc::clone(user), *is_online));
@@ -238,7 +247,7 @@ impl UserFollowers {
 }
 
 /// Sends clients the changes of the users that they follow, until `end`.
-pub(crate) async fn keep_telling(
+pub(crate) async fn notify_followers(
     following: Arc<UserFollowers>,
     table: Arc<ConnectionTable>,
     replica: Arc<Replica>,
@@ -249,22 +258,25 @@ pub(crate) async fn keep_telling(
         loop {
             following.news.notified().await;
             sleep(WINDOW).await;
+
             if swept.elapsed() >= SWEEP_EVERY {
                 following.sweep(|client| table.get(client).is_some());
                 let state = following.state();
                 replica.retain_pins(|user| state.users.contains_key(user));
                 swept = Instant::now();
             }
+
             for users in following.take_dirty().chunks(LOOKUP_BATCH) {
                 replica.pin(users);
-                tell(&following, &table, &replica, users).await;
+                send_states(&following, &table, &replica, users).await;
             }
         }
     };
+
     end.run_until_cancelled(endless).await;
 }
 
-async fn tell(
+async fn send_states(
     following: &UserFollowers,
     table: &ConnectionTable,
     replica: &Replica,
@@ -281,6 +293,7 @@ async fn tell(
         sleep(RETRY_AFTER).await;
         return following.news.notify_one();
     };
+
     let revision = found.iter().map(|at| at.revision).min().unwrap_or_default();
     let known: Vec<_> = users
         .iter()
@@ -295,15 +308,15 @@ async fn tell(
 }
 
 fn notice(news: &[(Arc<str>, bool)], revision: Revision) -> Notice {
-    let those = |wanted: bool| {
+    let users_with = |wanted: bool| {
         news.iter()
-            .filter(|(_, is)| *is == wanted)
+            .filter(|(_, is_online)| *is_online == wanted)
             .map(|(user, _)| scope::bare(user).to_owned())
             .collect()
     };
     Notice::Users(Arc::new(UserChanges {
-        online: those(true),
-        offline: those(false),
+        online: users_with(true),
+        offline: users_with(false),
         revision,
     }))
 }
@@ -322,7 +335,7 @@ mod tests {
         following.follow(1, &users(&["ann", "bob"])).unwrap();
         following.follow(2, &users(&["ann"])).unwrap();
         assert_eq!(following.take_dirty(), users(&["ann", "bob"]));
-        let told = |known: &[(&str, bool)]| {
+        let last_sent = |known: &[(&str, bool)]| {
             let known: Vec<_> = known
                 .iter()
                 .map(|(user, is)| ((*user).into(), *is))
@@ -333,13 +346,16 @@ mod tests {
                 .map(|(client, news)| (client, news.len()))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(told(&[("ann", true), ("bob", false)]), [(1, 2), (2, 1)]);
-        assert_eq!(told(&[("ann", true), ("bob", true)]), [(1, 1)]);
+        assert_eq!(
+            last_sent(&[("ann", true), ("bob", false)]),
+            [(1, 2), (2, 1)]
+        );
+        assert_eq!(last_sent(&[("ann", true), ("bob", true)]), [(1, 1)]);
         following.unfollow(1, &users(&["ann"]));
-        assert_eq!(told(&[("ann", false), ("bob", true)]), [(2, 1)]);
+        assert_eq!(last_sent(&[("ann", false), ("bob", true)]), [(2, 1)]);
         following.sweep(|client| client == 1);
         assert_eq!(following.pairs.load(Ordering::Relaxed), 1);
-        assert_eq!(told(&[("ann", true)]), []);
+        assert_eq!(last_sent(&[("ann", true)]), []);
     }
 
     #[test]
