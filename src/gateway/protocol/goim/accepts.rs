@@ -21,6 +21,7 @@ impl Accepts {
         self.0.extend_from_slice(operations);
         self.0.sort_unstable();
         self.0.dedup();
+
         if self.0.len() > ACCEPTS_MAX {
             Err(TooManyOperations)
         } else {
@@ -66,7 +67,9 @@ mod tests {
         accepts.remove(&read_list(b" 1001, 7"));
         assert!(!accepts.contains(1001) && accepts.contains(1002));
         let mut all = String::new();
-        (0..5000).for_each(|number| write!(all, "{number},").unwrap());
+        for number in 0..5000 {
+            write!(all, "{number},").unwrap();
+        }
         assert_eq!(
             accepts.add(&read_list(all.trim_end_matches(',').as_bytes())),
             Err(TooManyOperations)

@@ -11,13 +11,16 @@ use switchboard_runtime::{clock, random};
 use switchboard_wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
 
 use super::Goim;
-use super::accepts::Accepts;
-use super::identity::Identity;
-use crate::connection::handle::{ClientInfo, ClientKind, Handle};
+use super::accepts::{Accepts, TooManyOperations};
+use super::identity::{Identity, IdentityError};
+use crate::connection::client_kind::ClientKind;
+use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::heartbeat::Liveness;
 use crate::driver::Driver;
 use crate::tokens::Grant;
-use crate::upstream::{ClientClaims, Decision, RequestAttributes, granted};
+use crate::upstream::{
+    AdmissionError, ClientClaims, Decision, InvalidResponse, RequestAttributes, granted,
+};
 
 /// Name of the protocol in requests to the authorization service.
 const PROTOCOL: &str = "goim";
@@ -31,7 +34,7 @@ pub(super) const KEY_POLICY: Policy = Policy::NewestWins {
 
 /// Time in which a client whose silence is over can still be heard. Its heartbeat may be in the
 /// socket already, because this process was stalled.
-const LAST_CALL: Duration = Duration::from_secs(1);
+const HEARTBEAT_GRACE: Duration = Duration::from_secs(1);
 
 /// Client that may connect.
 pub(super) struct AdmittedClient {
@@ -54,22 +57,41 @@ struct GoimGrant {
     silence_max: Option<Duration>,
 }
 
-/// Decides on a client by its authentication message. The error is a sentence for the log.
+/// Reason for which a client may not connect. Only the log has its message.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GoimRefusal {
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Denied(#[from] AdmissionError),
+    #[error("clients of goim exist only in the default app")]
+    OtherApp,
+    #[error("a key is at most 246 bytes of text without control characters")]
+    InvalidKey,
+    #[error("a room is at most 128 bytes of text without control characters")]
+    InvalidRoom,
+    #[error(transparent)]
+    Accepts(#[from] TooManyOperations),
+}
+
+/// Decides on a client by its authentication message.
 pub(super) async fn admit(
-    Goim {
+    goim: &Goim,
+    body: &[u8],
+    attributes: &RequestAttributes,
+    remote: Option<&Arc<str>>,
+) -> Result<AdmittedClient, GoimRefusal> {
+    let Goim {
         driver,
         authenticator,
         settings,
         ..
-    }: &Goim,
-    body: &[u8],
-    attributes: &RequestAttributes,
-    remote: Option<&Arc<str>>,
-) -> Result<AdmittedClient, String> {
-    let Some(service) = &authenticator.admission else {
+    } = goim;
+    let Some(service) = &authenticator.auth_service else {
         let identity = Identity::read(body)?;
         return admitted(driver, identity, None, remote, settings.silence_max());
     };
+
     let claimed = ClientClaims {
         foreign: Some((PROTOCOL, body)),
         ..ClientClaims::default()
@@ -77,26 +99,19 @@ pub(super) async fn admit(
     let granted = service
         .ask_for(&claimed, attributes, read_grant)
         .await
-        .map_err(|denied| {
-            driver.metrics().auth_failed(denied.reason);
-            denied.to_string()
-        })?;
+        .inspect_err(|denied| driver.metrics().auth_failed(denied.reason))?;
     let GoimGrant {
         identity,
         grant,
         is_anonymous,
         silence_max,
     } = granted;
-    if authenticator
-        .find_app(grant.app.as_deref())
-        .await
-        .map_err(|denied| denied.to_string())?
-        .is_some()
-    {
-        return Err(String::from(
-            "clients of goim exist only in the default app",
-        ));
+
+    let app = authenticator.find_app(grant.app.as_deref()).await?;
+    if app.is_some() {
+        return Err(GoimRefusal::OtherApp);
     }
+
     let silence_max = silence_max.unwrap_or(settings.silence_max());
     admitted(
         driver,
@@ -115,28 +130,29 @@ fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
             .filter_map(|name| claims.remove(*name))
             .find(|value| !value.is_null())
     };
-    let text = |value: Option<Value>, name: &str| match value {
+    let invalid = |name, expected| InvalidResponse::Field { name, expected };
+    let text = |value: Option<Value>, name| match value {
         None => Ok(String::new()),
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(format!("{name} has to be a string")),
+        Some(_) => Err(invalid(name, "a string")),
     };
+
     let mid = match take(&["mid"]) {
         None => 0,
-        Some(Value::String(mid)) => mid
-            .parse()
-            .map_err(|_| String::from("mid has to be an integer"))?,
-        Some(mid) => mid.as_i64().ok_or("mid has to be an integer")?,
+        Some(Value::String(mid)) => mid.parse().map_err(|_| invalid("mid", "an integer"))?,
+        Some(mid) => mid.as_i64().ok_or(invalid("mid", "an integer"))?,
     };
     let key = text(take(&["key"]), "key")?;
     let room = text(take(&["room", "room_id"]), "room")?;
     let accepts = take(&["accepts"]).map_or(Ok(Vec::new()), serde_json::from_value);
-    let accepts = accepts.map_err(|_| "accepts has to be a list of operations")?;
+    let accepts = accepts.map_err(|_| invalid("accepts", "a list of operations"))?;
     let silence_max = match take(&["heartbeat"]) {
         None => None,
-        Some(seconds) => {
-            Some(read_seconds(&seconds).ok_or("heartbeat has to be a positive number of seconds")?)
-        }
+        Some(seconds) => Some(
+            read_seconds(&seconds).ok_or(invalid("heartbeat", "a positive number of seconds"))?,
+        ),
     };
+
     let is_anonymous = mid == 0 && !claims.contains_key("user") && !claims.contains_key("sub");
     if let Some(user) = user_of_mid(mid) {
         claims.insert(String::from("user"), user.into());
@@ -144,8 +160,10 @@ fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
         // Replaced by the name of the key.
         claims.insert(String::from("user"), PROTOCOL.into());
     }
+
     // goim lets every client change its room, so only an explicit claim restricts that.
     claims.entry("subscribe").or_insert_with(|| "*".into());
+
     let identity = Identity {
         mid,
         key,
@@ -173,7 +191,7 @@ fn admitted(
     grant: Option<(Grant, bool)>,
     remote: Option<&Arc<str>>,
     silence_max: Duration,
-) -> Result<AdmittedClient, String> {
+) -> Result<AdmittedClient, GoimRefusal> {
     let Identity {
         mid,
         key,
@@ -186,18 +204,15 @@ fn admitted(
     };
     let key_user = match key.as_str() {
         "" => None,
-        key => Some(
-            user_of_key(key)
-                .ok_or("a key is at most 246 bytes of text without control characters")?,
-        ),
+        key => Some(user_of_key(key).ok_or(GoimRefusal::InvalidKey)?),
     };
+
     if !room.is_empty() && !is_name(&room) {
-        return Err(String::from(
-            "a room is at most 128 bytes of text without control characters",
-        ));
+        return Err(GoimRefusal::InvalidRoom);
     }
     let mut accepts = Accepts::default();
-    accepts.add(&wanted).map_err(|error| error.to_string())?;
+    accepts.add(&wanted)?;
+
     let connected_at_ms = clock::wall_ms();
     let who = |user: String, device: &str, meta| ClientInfo {
         user: user.into(),
@@ -208,16 +223,22 @@ fn admitted(
     };
     let grant = grant.map(|(grant, _)| grant);
     let meta = grant.as_ref().and_then(|grant| grant.meta.clone());
+
     // goim has no limit for the connections of a user, so only an explicit policy sets one.
     let is_limited = grant.as_ref().is_some_and(|grant| grant.policy.is_some())
         || driver.peers.settings.policy.claim().is_some();
-    let new = |who| match driver
-        .handle_of(who, grant.as_ref())
-        .speaking(ClientKind::Goim, Liveness::expected(silence_max, LAST_CALL))
-    {
-        handle if is_limited => handle,
-        handle => handle.with_policy(Policy::multi(u32::MAX)),
+    let new = |who| {
+        let liveness = Liveness::expected(silence_max, HEARTBEAT_GRACE);
+        let handle = driver
+            .handle_of(who, grant.as_ref())
+            .with_protocol(ClientKind::Goim, liveness);
+        if is_limited {
+            handle
+        } else {
+            handle.with_policy(Policy::multi(u32::MAX))
+        }
     };
+
     let (handle, key) = match (user, key_user) {
         // Lookups of the user show the key as the device.
         (Some(user), key_user) => {
@@ -234,16 +255,16 @@ fn admitted(
             )
         }
     };
+
     let room = Some(Arc::<str>::from(room)).filter(|room| !room.is_empty());
     let mut topics: Vec<Arc<str>> = room.iter().cloned().collect();
     topics.push(CLIENTS_TOPIC.into());
-    topics.extend(
-        grant
-            .iter()
-            .flat_map(|grant| grant.rights.topics.iter().cloned()),
-    );
+    if let Some(grant) = &grant {
+        topics.extend(grant.rights.topics.iter().cloned());
+    }
     topics.sort_unstable();
     topics.dedup();
+
     Ok(AdmittedClient {
         handle,
         key,
@@ -255,9 +276,14 @@ fn admitted(
 
 /// Random UUID, version 4.
 fn uuid() -> String {
-    let (high, low) = (random::number(), random::number());
-    let (first, second, third) = (high >> 32, (high >> 16) & 0xffff, high & 0x0fff);
-    let (fourth, fifth) = (((low >> 48) & 0x3fff) | 0x8000, low & 0xffff_ffff_ffff);
+    let high = random::number();
+    let low = random::number();
+
+    let first = high >> 32;
+    let second = (high >> 16) & 0xffff;
+    let third = high & 0x0fff;
+    let fourth = ((low >> 48) & 0x3fff) | 0x8000;
+    let fifth = low & 0xffff_ffff_ffff;
     format!("{first:08x}-{second:04x}-4{third:03x}-{fourth:04x}-{fifth:012x}")
 }
 
@@ -267,7 +293,7 @@ mod tests {
 
     use super::*;
 
-    fn read(answer: Value) -> Result<GoimGrant, String> {
+    fn read(answer: Value) -> Result<GoimGrant, InvalidResponse> {
         let Value::Object(claims) = answer else {
             panic!("{answer}")
         };
@@ -311,14 +337,25 @@ mod tests {
             );
             assert_eq!(granted.grant.rights.may_subscribe("a"), user != "bob");
         }
-        for (answer, why) in [
-            (json!({ "mid": 1.5 }), "mid has to be an integer"),
-            (json!({ "key": 1 }), "key has to be a string"),
-            (json!({ "accepts": ["x"] }), "accepts has to be a list"),
-            (json!({ "heartbeat": 0 }), "heartbeat has to be"),
+        for (answer, field, kind) in [
+            (json!({ "mid": 1.5 }), "mid", "an integer"),
+            (json!({ "key": 1 }), "key", "a string"),
+            (
+                json!({ "accepts": ["x"] }),
+                "accepts",
+                "a list of operations",
+            ),
+            (
+                json!({ "heartbeat": 0 }),
+                "heartbeat",
+                "a positive number of seconds",
+            ),
         ] {
             let refused = read(answer).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            let InvalidResponse::Field { name, expected } = refused else {
+                panic!("{refused}")
+            };
+            assert_eq!((name, expected), (field, kind));
         }
     }
 

@@ -17,7 +17,7 @@ use switchboard_wire::close::CloseCode;
 use switchboard_wire::goim::CLIENTS_TOPIC;
 
 use super::accepts::{Accepts, read_list};
-use super::admission::{self, AdmittedClient, KEY_POLICY};
+use super::admission::{self, KEY_POLICY};
 use super::frame::{Frame, operation, push_header};
 use super::{Goim, pushes};
 use crate::connection::close_reason::CloseReason;
@@ -34,12 +34,23 @@ use crate::upstream::{self, RequestAttributes, SendRequest};
 /// State of one client.
 struct GoimClient<'a> {
     goim: &'a Goim,
-    /// Authentication that is not answered yet, and the key that has to be registered before.
-    greeting: Option<Box<(Frame, Option<ClientInfo>)>>,
+    pending_auth: Option<Box<PendingAuth>>,
     accepts: Accepts,
     room: Option<Arc<str>>,
-    /// Requests to change the room, which wait for the directory.
-    room_changes: VecDeque<(Frame, BoxFuture<'a, Result<Revision, SubscriptionError>>)>,
+    room_changes: VecDeque<RoomChange<'a>>,
+}
+
+/// Authentication that is not answered yet.
+struct PendingAuth {
+    request: Frame,
+    /// Key that has to be registered before the answer.
+    key: Option<ClientInfo>,
+}
+
+/// Request to change the room, which waits for the directory.
+struct RoomChange<'a> {
+    request: Frame,
+    confirmed: BoxFuture<'a, Result<Revision, SubscriptionError>>,
 }
 
 /// Serves one client until its connection ends.
@@ -55,7 +66,7 @@ pub(super) fn serve(
     async move {
         let mut client = GoimClient {
             goim: &goim,
-            greeting: None,
+            pending_auth: None,
             accepts: Accepts::default(),
             room: None,
             room_changes: VecDeque::new(),
@@ -71,7 +82,7 @@ fn closed(code: CloseCode, why: impl Into<String>) -> DisconnectCause {
 /// End of a client whose subscription has failed. Without its room it would wait in vain, so it has
 /// to start over.
 fn without_room(error: SubscriptionError) -> DisconnectCause {
-    closed(CloseCode::Overloaded, error.into_parts().1)
+    closed(CloseCode::Overloaded, error.why)
 }
 
 fn frame_in(message: ClientMessage) -> Step<Frame> {
@@ -104,7 +115,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     type Request = RequestAttributes;
     type Work = Step<Frame>;
 
-    const INPUT_IS_LIFE: bool = false;
+    const INPUT_PROVES_LIVENESS: bool = false;
 
     /// Frames before the authentication are skipped.
     async fn admit(
@@ -114,29 +125,20 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     ) -> Step<(Handle, Vec<Arc<str>>)> {
         let admitted = async {
             let auth = loop {
-                match frame_in(newcomer.receive().await?)? {
-                    frame if frame.operation == operation::AUTH => break frame,
-                    _ => {}
+                let frame = frame_in(newcomer.receive().await?)?;
+                if frame.operation == operation::AUTH {
+                    break frame;
                 }
             };
+
             let admitted =
                 admission::admit(self.goim, &auth.body, &attributes, newcomer.remote.as_ref())
-                    .await;
-            Ok((
-                auth,
-                admitted.map_err(|why| closed(CloseCode::Unauthorized, why))?,
-            ))
+                    .await
+                    .map_err(|why| closed(CloseCode::Unauthorized, why.to_string()))?;
+            Ok((auth, admitted))
         };
-        let (
-            auth,
-            AdmittedClient {
-                handle,
-                key,
-                room,
-                topics,
-                accepts,
-            },
-        ) = admitted.await.inspect_err(|end| {
+
+        let (request, client) = admitted.await.inspect_err(|end| {
             if let DisconnectCause::Closed(why) = end {
                 tracing::debug!(
                     reason = why.message().unwrap_or(why.reason()),
@@ -144,15 +146,19 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
                 );
             }
         })?;
-        (self.greeting, self.room, self.accepts) = (Some(Box::new((auth, key))), room, accepts);
-        Ok((handle, topics))
+
+        self.pending_auth = Some(Box::new(PendingAuth {
+            request,
+            key: client.key,
+        }));
+        self.room = client.room;
+        self.accepts = client.accepts;
+        Ok((client.handle, client.topics))
     }
 
     async fn register_aliases(&mut self, connection: &mut Connection<'_, T>) -> Step {
-        if let Some(key) = self
-            .greeting
-            .as_mut()
-            .and_then(|greeting| greeting.1.take())
+        if let Some(auth) = &mut self.pending_auth
+            && let Some(key) = auth.key.take()
         {
             connection.add_alias(key, KEY_POLICY).await?;
         }
@@ -160,8 +166,8 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     }
 
     async fn announce(&mut self, _: &Arc<Handle>, _: GrantNotice, frames: &mut Frames) -> Step {
-        if let Some(greeting) = self.greeting.take() {
-            frames.binary(&[&greeting.0.reply(operation::AUTH_REPLY, 0)]);
+        if let Some(auth) = self.pending_auth.take() {
+            frames.binary(&[&auth.request.reply(operation::AUTH_REPLY, 0)]);
         }
         Ok(())
     }
@@ -170,7 +176,10 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
         let frame = push
             .publication
             .and_then(|publication| pushes::frame_for(publication, &self.accepts));
-        frame.map(|frame| frames.raw(&[frame])).is_some()
+        let Some(frame) = frame else { return false };
+
+        frames.raw(&[frame]);
+        true
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
@@ -179,6 +188,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
                 return Err(without_room(error));
             }
         }
+
         match burst.frames.as_bytes() {
             [] => {}
             // A message has one frame, whose body can be several others.
@@ -199,11 +209,12 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     }
 
     fn poll_work(&mut self, _: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Step<Frame>> {
-        let Some((_, committed)) = self.room_changes.front_mut() else {
+        let Some(change) = self.room_changes.front_mut() else {
             return Poll::Pending;
         };
-        let result = ready!(committed.poll_unpin(context));
-        let (request, _) = self
+        let result = ready!(change.confirmed.poll_unpin(context));
+
+        let RoomChange { request, .. } = self
             .room_changes
             .pop_front()
             .expect("the first one was polled");
@@ -223,7 +234,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     }
 
     /// goim sends no close frames.
-    fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
+    fn closing_frames(&self, end: &DisconnectCause) -> Option<Frames> {
         (!matches!(end, DisconnectCause::Cut(_))).then(T::frames)
     }
 }
@@ -239,6 +250,7 @@ impl GoimClient<'_> {
                 if frame.operation == operation::HEARTBEAT {
                     connection.handle.heard(self.goim.driver.now_ms());
                 }
+
                 let online = match &self.room {
                     Some(room) => self.goim.rooms.count(room).await,
                     None => 0,
@@ -251,10 +263,13 @@ impl GoimClient<'_> {
                 )
                 .await;
             }
-            operation::CHANGE_ROOM => match self.change_room(&connection.handle, frame)? {
-                true => (operation::CHANGE_ROOM_REPLY, &*frame.body),
-                false => return Ok(()),
-            },
+            operation::CHANGE_ROOM => {
+                let is_done = self.change_room(&connection.handle, frame)?;
+                if !is_done {
+                    return Ok(());
+                }
+                (operation::CHANGE_ROOM_REPLY, &*frame.body)
+            }
             operation::SUBSCRIBE => {
                 self.accepts
                     .add(&read_list(&frame.body))
@@ -270,6 +285,7 @@ impl GoimClient<'_> {
                 (other, &[][..])
             }
         };
+
         reply(connection, frame, operation, body).await
     }
 
@@ -282,6 +298,7 @@ impl GoimClient<'_> {
         if self.room.as_deref().unwrap_or_default() == name {
             return Ok(true);
         }
+
         let peers = &self.goim.driver.peers;
         let room = Some(Arc::<str>::from(name)).filter(|room| !room.is_empty());
         if let Some(room) = &room {
@@ -297,19 +314,24 @@ impl GoimClient<'_> {
                     "the client may not enter this room",
                 ));
             }
-            let asked = UnconfirmedSubscription::asked(
+
+            let asked = UnconfirmedSubscription::with_receiver(
                 &peers.table,
                 Arc::clone(handle),
                 vec![Arc::clone(room)],
             );
             let (subscription, committed) =
-                asked.map_err(|error| closed(CloseCode::RateLimited, error.into_parts().1))?;
+                asked.map_err(|error| closed(CloseCode::RateLimited, error.why))?;
             submit(&peers.table, &peers.commands, subscription);
+
             let room = [Arc::clone(room)];
             let confirmed = async move { confirmed(&*peers.replica, committed, &room).await };
-            self.room_changes
-                .push_back((frame.clone(), confirmed.boxed()));
+            self.room_changes.push_back(RoomChange {
+                request: frame.clone(),
+                confirmed: confirmed.boxed(),
+            });
         }
+
         let is_done = room.is_none();
         if let Some(left) =
             std::mem::replace(&mut self.room, room).filter(|left| **left != *CLIENTS_TOPIC)
@@ -331,6 +353,7 @@ impl GoimClient<'_> {
             }
         };
         let data = data.expect("text has a JSON form");
+
         let event = Some(frame.operation.to_string());
         let message = SendRequest {
             id: None,
@@ -338,6 +361,7 @@ impl GoimClient<'_> {
             data: Some(RawValueEq(data)),
             trace: None,
         };
+
         // goim answers before its service does, so the client hears of no refusal.
         let _ = upstream::take(self.goim.driver.upstream.as_ref(), handle, message);
     }

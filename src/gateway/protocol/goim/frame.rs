@@ -59,16 +59,21 @@ impl Header {
         if begins_proxy_header(bytes.chunk()) {
             warn_of_proxy_header();
         }
+
         // A negative length is far above the limit as an unsigned one.
         let packet_bytes = usize::try_from(bytes.get_u32()).map_err(|_| FrameError::TooLarge)?;
         let header_bytes = bytes.get_u16();
-        let (version, operation, sequence) = (bytes.get_u16(), bytes.get_i32(), bytes.get_u32());
+        let version = bytes.get_u16();
+        let operation = bytes.get_i32();
+        let sequence = bytes.get_u32();
+
         if packet_bytes > PACKET_BYTES_MAX {
             return Err(FrameError::TooLarge);
         }
         if usize::from(header_bytes) != HEADER_BYTES {
             return Err(FrameError::Header);
         }
+
         // goim takes a packet that is shorter than its header for one without a body.
         let body_bytes = packet_bytes.saturating_sub(HEADER_BYTES);
         Ok(Self {
@@ -89,10 +94,12 @@ impl Frame {
         if message.len() < HEADER_BYTES {
             return Err(FrameError::Short);
         }
+
         let Header { frame, body_bytes } = Header::take(&mut message)?;
         if message.len() < body_bytes {
             return Err(FrameError::Short);
         }
+
         Ok(Self {
             body: message.split_to(body_bytes),
             ..frame
@@ -129,6 +136,7 @@ pub(super) fn push_header(operation: i32, body_bytes: usize) -> [u8; HEADER_BYTE
 fn header(body_bytes: usize, version: u16, operation: i32, sequence: u32) -> [u8; HEADER_BYTES] {
     let packet_bytes =
         u32::try_from(HEADER_BYTES + body_bytes).expect("messages have a far lower limit");
+
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&packet_bytes.to_be_bytes());
     header[4..6].copy_from_slice(&(HEADER_BYTES as u16).to_be_bytes());
@@ -225,7 +233,8 @@ mod tests {
         ) {
             let frame = |body: &Vec<u8>| auth(u32::try_from(16 + body.len()).unwrap(), 16, body);
             let bytes: Vec<u8> = bodies.iter().flat_map(frame).collect();
-            let (mut stream, mut read) = (BytesMut::new(), Vec::new());
+            let mut stream = BytesMut::new();
+            let mut read = Vec::new();
             for piece in bytes.chunks(piece) {
                 stream.extend_from_slice(piece);
                 while let Some(frame) = Frame::split_from(&mut stream).unwrap() {

@@ -19,11 +19,13 @@ pub fn frames(data: &[u8]) {
         in_message.is_ok() == matches!(first, Ok(Some(_))),
         "{in_message:?} {first:?}"
     );
+
     let mut bytes = 0;
     while let Ok(Some(frame)) = Frame::split_from(&mut stream) {
         bytes += 16 + frame.body.len();
         assert!(bytes <= data.len());
         // Any body is read or refused.
-        let _ = (Identity::read(&frame.body), read_list(&frame.body));
+        let _ = Identity::read(&frame.body);
+        read_list(&frame.body);
     }
 }

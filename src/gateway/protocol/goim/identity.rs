@@ -19,18 +19,30 @@ pub(super) struct Identity {
     pub(super) accepts: Vec<i32>,
 }
 
+/// Fault of an authentication message.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IdentityError {
+    #[error("the authentication is no JSON object: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("the field {name:?} of the authentication is {expected}")]
+    Field {
+        name: String,
+        expected: &'static str,
+    },
+}
+
 impl Identity {
-    /// Reads an authentication message. The error is a sentence for the log.
-    pub(super) fn read(body: &[u8]) -> Result<Self, String> {
+    /// Reads an authentication message.
+    pub(super) fn read(body: &[u8]) -> Result<Self, IdentityError> {
         let text = String::from_utf8_lossy(body);
-        let fields: Option<Fields<'_>> = serde_json::from_str(&text)
-            .map_err(|error| format!("the authentication is no JSON object: {error}"))?;
+        let fields: Option<Fields<'_>> = serde_json::from_str(&text)?;
+
         let mut identity = Self::default();
         for (name, value) in fields.map(|fields| fields.0).unwrap_or_default() {
             if value != "null" {
-                identity.set(&name, value).map_err(|kind| {
-                    format!("the field {name:?} of the authentication is {kind}")
-                })?;
+                identity
+                    .set(&name, value)
+                    .map_err(|expected| IdentityError::Field { name, expected })?;
             }
         }
         Ok(identity)
@@ -106,7 +118,7 @@ mod tests {
             room: String::from("live://1000"),
             accepts: vec![1000, 1001],
         };
-        assert_eq!(Identity::read(full), Ok(meant));
+        assert_eq!(Identity::read(full).unwrap(), meant);
         for (body, mid, key) in [
             (&br#" {"MID":-7,"Key":"a","more":{"x":[1]}} "#[..], -7, "a"),
             (
@@ -141,7 +153,7 @@ mod tests {
             (r#"{"accepts":[1e3]}"#, "a list"),
             (r#"{"accepts":"1000"}"#, "a list"),
         ] {
-            let refused = Identity::read(body.as_bytes()).unwrap_err();
+            let refused = Identity::read(body.as_bytes()).unwrap_err().to_string();
             assert!(refused.contains(why), "{body}: {refused}");
         }
     }

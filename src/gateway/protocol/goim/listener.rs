@@ -29,10 +29,12 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
     let by_address = Arc::new(AddressLimit::new(
         u32::try_from(handshakes_max / 2).unwrap_or(u32::MAX),
     ));
+
     while let Some((stream, from)) = stop.run_until_cancelled(listener.accept()).await {
         let place = by_address.take(from.ip());
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
         let file = settings.clients.files.as_ref().map(FileShare::take);
+
         // Trusted proxies forward the connections of all clients.
         if permit.is_none()
             || matches!(file, Some(None))
@@ -41,6 +43,7 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
             goim.driver.metrics().limit_exceeded("handshakes_max");
             continue;
         }
+
         let joining = Arc::clone(&goim);
         goim.driver.tasks.run(async move {
             if let Some((socket, arrival)) = enter(&joining, stream, from).await {
@@ -64,6 +67,7 @@ async fn enter(
     let driver = &goim.driver;
     let limits = driver.limits();
     let deadline = Deadline::after(limits.connect_timeout);
+
     let opened = open(
         stream,
         from,
@@ -83,40 +87,37 @@ async fn enter(
             return None;
         }
     };
-    driver.entrance.await_lease().await;
-    if driver.entrance.readiness.takes_clients().is_err() {
+
+    driver.admission.await_lease().await;
+    if driver.admission.readiness.takes_clients().is_err() {
         driver.metrics().turned_away("unavailable");
         return None;
     }
+
     let address = client.ip().to_canonical();
-    let permit = driver
-        .entrance
-        .connection_limit
-        .take(address)
-        .map_err(|full| {
-            driver.metrics().turned_away(match full {
+    let permit = match driver.admission.connection_limit.take(address) {
+        Ok(permit) => permit,
+        Err(exceeded) => {
+            driver.metrics().turned_away(match exceeded {
                 ExceededLimit::Gateway => "gateway_full",
                 ExceededLimit::Address => "address_full",
             });
-        });
+            return None;
+        }
+    };
+
     let remote: Option<Arc<str>> = Some(address.to_string().into());
     let request = RequestAttributes::from(remote.clone());
     let arrival = Arrival {
-        permit: permit.ok()?,
+        permit,
         remote,
         deadline,
         trace: None,
         request,
     };
-    Some((
-        TcpTransport::new(
-            ReadThrottle::new(stream, limits),
-            first,
-            Frame::first_length,
-            limits,
-        ),
-        Box::new(arrival),
-    ))
+    let stream = ReadThrottle::new(stream, limits);
+    let socket = TcpTransport::new(stream, first, Frame::first_length, limits);
+    Some((socket, Box::new(arrival)))
 }
 
 /// Reads the PROXY protocol header and makes the TLS handshake, as far as the connection has them.
@@ -131,6 +132,7 @@ async fn open(
     let Some(tls) = tls else {
         return Ok((stream, None, client));
     };
+
     let first = stream.read_u8().await?;
     match tls.classify(first) {
         OpeningByte::Tls => Ok((tls.accept(stream, first).await?, None, client)),

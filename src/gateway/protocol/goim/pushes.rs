@@ -8,7 +8,7 @@ use switchboard_wire::peer::Payload;
 
 use super::accepts::Accepts;
 use super::frame::push_header;
-use crate::connection::handle::ClientKind;
+use crate::connection::client_kind::ClientKind;
 use crate::connection::publication::{Publication, topic_of};
 
 /// Frame of a push; `None` if the client does not accept its operation. Everybody in a room accepts
@@ -19,8 +19,11 @@ pub(super) fn frame_for<'a>(publication: &'a Publication, accepts: &Accepts) -> 
     let is_wanted =
         is_for_room || operation_of(message).is_none_or(|operation| accepts.contains(operation));
     // A frame has no place for a sender, so a published message would pass for that of a service.
-    (is_wanted && message.sender_connection.is_none())
-        .then(|| publication.encoded(ClientKind::Goim, encode))?
+    if !is_wanted || message.sender_connection.is_some() {
+        return None;
+    }
+
+    publication.encoded(ClientKind::Goim, encode)
 }
 
 fn operation_of(message: &Message) -> Option<i32> {
@@ -34,16 +37,10 @@ fn encode(message: &Message) -> Option<Vec<u8>> {
         Payload::Binary(binary) => binary.to_vec(),
         Payload::Json(text) => body_of(&String::from_utf8_lossy(text)),
     };
-    Some(
-        [
-            &push_header(
-                operation_of(message).unwrap_or(DEFAULT_OPERATION),
-                body.len(),
-            )[..],
-            &body,
-        ]
-        .concat(),
-    )
+
+    let operation = operation_of(message).unwrap_or(DEFAULT_OPERATION);
+    let header = push_header(operation, body.len());
+    Some([&header[..], &body].concat())
 }
 
 /// Body for JSON data: the bytes of a string, and any other value as its text.
@@ -61,11 +58,9 @@ mod tests {
             "data" => Payload::Json(text.to_owned().into()),
             _ => Payload::Base64(text.trim_matches('"').to_owned().into()),
         };
-        let (topic, event, ack) = (
-            topic.map(Into::into),
-            event.map(Into::into),
-            switchboard_wire::peer::Ack::None,
-        );
+        let topic = topic.map(Into::into);
+        let event = event.map(Into::into);
+        let ack = switchboard_wire::peer::Ack::None;
         Publication::new(&Message {
             id: "m-1".into(),
             topic,
@@ -85,7 +80,8 @@ mod tests {
 
     #[test]
     fn a_message_is_encoded_once_for_all_clients() {
-        let (publication, accepts) = (tail(None, None, ("data", "1")), Accepts::default());
+        let publication = tail(None, None, ("data", "1"));
+        let accepts = Accepts::default();
         assert!(std::ptr::eq(
             frame_for(&publication, &accepts).unwrap(),
             frame_for(&publication, &accepts).unwrap()

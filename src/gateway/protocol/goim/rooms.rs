@@ -61,6 +61,7 @@ impl RoomCounts {
             .await
             .sessions;
         gateways.retain(|(epoch, _)| Some(*epoch) != own);
+
         let elsewhere = if gateways.is_empty() {
             0
         } else {
@@ -72,16 +73,16 @@ impl RoomCounts {
 
     async fn elsewhere(&self, room: &Arc<str>, gateways: Vec<(Epoch, Arc<Session>)>) -> u64 {
         let remote = self.remembered(room);
+
         // The first client asks, and the others wait for its answer.
         let mut remote = remote.lock().await;
         if remote.asked_at.is_none_or(|at| at.elapsed() >= FRESH_FOR) {
             let ask = |(epoch, session): (Epoch, Arc<Session>)| async move {
                 let ask = GatewayAsk::Counts(vec![Arc::clone(room)]);
-                (
-                    epoch,
-                    queries::ask(&self.peers, epoch, &session, ask, QUERY_TIMEOUT).await,
-                )
+                let answer = queries::ask(&self.peers, epoch, &session, ask, QUERY_TIMEOUT).await;
+                (epoch, answer)
             };
+
             remote
                 .by_gateway
                 .retain(|known, _| gateways.iter().any(|(epoch, _)| epoch == known));
@@ -94,20 +95,19 @@ impl RoomCounts {
             }
             remote.asked_at = Some(Instant::now());
         }
+
         remote.by_gateway.values().sum()
     }
 
     fn remembered(&self, room: &Arc<str>) -> Arc<Mutex<RemoteCount>> {
         let now = Instant::now();
         let mut rooms = self.elsewhere.lock();
-        while rooms
-            .pop_expired(now)
-            .or_else(|| rooms.pop_if_full(ROOMS_MAX))
-            .is_some()
-        {}
+        while rooms.pop_expired(now).is_some() || rooms.pop_if_full(ROOMS_MAX).is_some() {}
+
         if let Some(known) = rooms.get(room) {
             return Arc::clone(known);
         }
+
         let new = Arc::<Mutex<RemoteCount>>::default();
         rooms.insert(Arc::clone(room), Arc::clone(&new), now + REMEMBER_FOR);
         new

@@ -167,7 +167,8 @@ mod tests {
             frames.collect()
         };
         for piece in [1, 2, 3, 7, 1000, usize::MAX] {
-            let (mut bytes, mut position) = (stream(TEXT), Position::FirstByte);
+            let mut bytes = stream(TEXT);
+            let mut position = Position::FirstByte;
             for piece in bytes.chunks_mut(piece) {
                 position = position.pass(piece);
             }

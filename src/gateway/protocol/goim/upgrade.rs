@@ -12,7 +12,7 @@ use switchboard_deadline::Deadline;
 
 use super::text_as_binary::TextAsBinary;
 use super::{GOIM_PATH, Goim, client};
-use crate::admission::handshake::{client_address, handshake_key, switching};
+use crate::admission::handshake::{client_address, handshake_key, switching_protocols};
 use crate::admission::refusal::Refusal;
 use crate::driver::{Arrival, Driver};
 use crate::transport::read_throttle::ReadThrottle;
@@ -28,7 +28,8 @@ pub(crate) fn router(goim: Arc<Goim>) -> Router {
 
 async fn upgrade(State(goim): State<Arc<Goim>>, mut request: Request) -> Response<Body> {
     let driver = &goim.driver;
-    driver.entrance.await_lease().await;
+    driver.admission.await_lease().await;
+
     match admit(driver, &request) {
         Ok((arrival, accept)) => {
             let upgraded = hyper::upgrade::on(&mut request);
@@ -59,20 +60,20 @@ fn admit(
 ) -> Result<(Box<Arrival<RequestAttributes>>, Response<Body>), Refusal> {
     let headers = request.headers();
     let key = handshake_key(headers)?;
-    driver.entrance.check_origin(headers)?;
+    driver.admission.check_origin(headers)?;
+
     let (address, remote) = client_address(request);
-    let permit = driver.entrance.take_permit(headers, address)?;
+    let permit = driver.admission.take_permit(headers, address)?;
+
     let trace = driver.trace_of(headers);
     let attributes = RequestAttributes::of(headers, remote.clone(), trace.clone());
     let deadline = Deadline::after(driver.limits().connect_timeout);
-    Ok((
-        Box::new(Arrival {
-            permit,
-            remote,
-            deadline,
-            trace,
-            request: attributes,
-        }),
-        switching(&key, None),
-    ))
+    let arrival = Arrival {
+        permit,
+        remote,
+        deadline,
+        trace,
+        request: attributes,
+    };
+    Ok((Box::new(arrival), switching_protocols(&key, None)))
 }

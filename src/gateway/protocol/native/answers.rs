@@ -50,10 +50,12 @@ impl<'a> AnswerFrame<'a> {
     /// Parses a frame; `None` if it is no answer.
     pub(super) fn read(text: &'a str) -> Option<Self> {
         let may_be_one = text.contains("answer") && text.trim_ascii_start().starts_with('{');
-        may_be_one
-            .then(|| serde_json::from_str::<Self>(text))?
-            .ok()
-            .filter(|frame| frame.kind == "answer")
+        if !may_be_one {
+            return None;
+        }
+
+        let frame: Self = serde_json::from_str(text).ok()?;
+        (frame.kind == "answer").then_some(frame)
     }
 
     pub(super) fn answer(&self) -> CallAnswer {
@@ -65,7 +67,8 @@ impl<'a> AnswerFrame<'a> {
         self,
         bytes: usize,
         connection: &mut Connection<'_, T>,
-        (limits, metrics): (&ClientLimits, &GatewayMetrics),
+        limits: &ClientLimits,
+        metrics: &GatewayMetrics,
     ) -> Option<ServerFrame> {
         let re = self.re.filter(|re| re.get().len() <= ID_BYTES_MAX);
         let Some(id) = re.and_then(|re| serde_json::from_str::<String>(re.get()).ok()) else {
@@ -75,6 +78,7 @@ impl<'a> AnswerFrame<'a> {
                 "an answer has the \"id\" of its call as \"re\"",
             ));
         };
+
         let bytes_max = limits.frame_bytes_max;
         let excess = (bytes > bytes_max)
             .then(|| format!("the answer has {bytes} bytes; at most {bytes_max}"));
@@ -82,6 +86,7 @@ impl<'a> AnswerFrame<'a> {
             Some(why) => CallAnswer::error("too_large", why, None),
             None => self.answer(),
         };
+
         let receipt = connection.handle.answer_call(&id, answer);
         if receipt.was_due {
             connection.refund_frame();
@@ -91,6 +96,7 @@ impl<'a> AnswerFrame<'a> {
             let why = "no open call has this id: it is answered, cancelled or timed out, or is of another connection";
             return Some(json_frames::error(re, "unknown_call", why));
         }
+
         let why = excess?;
         metrics.limit_exceeded("frame_bytes_max");
         Some(json_frames::error(re, "too_large", why))

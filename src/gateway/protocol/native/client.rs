@@ -15,10 +15,11 @@ use super::answers::AnswerFrame;
 use super::hello::{identify, introduce};
 use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
 use super::publish::Publisher;
-use super::recovery::{self, Answered, Checks, Past};
+use super::recovery::{self, AnsweredCheck, Checks, PastStreams};
 use super::{Native, credentials, event_source, follow, presence_data, subscribe};
+use crate::connection::client_kind::ClientKind;
 use crate::connection::close_reason::CloseReason;
-use crate::connection::handle::{ClientKind, Handle};
+use crate::connection::handle::Handle;
 use crate::connection::heartbeat::Liveness;
 use crate::connection::outbox::{Burst, ConnectionGrant, GrantNotice, OutgoingPush};
 use crate::connection::reply::{Notice, Reply, SubscriptionError, UserChanges, answer_frame};
@@ -27,7 +28,7 @@ use crate::driver::{self, Arrival, Connection, DisconnectCause, Newcomer, Protoc
 use crate::peers::context::PeerContext;
 use crate::peers::service_topics;
 use crate::recovery::cursors::StreamNotice;
-use crate::recovery::resume::{self, ResumableClient};
+use crate::recovery::resume::{self, FetchedReplay, ResumableClient};
 use crate::transport::frames::Frames;
 use crate::transport::labels::{FrameLabel, StreamKey};
 use crate::transport::{ClientMessage, FrameError, ReturnPath, Transport};
@@ -87,29 +88,29 @@ pub(super) fn serve(
 
 impl<T: Transport> Protocol<T> for NativeClient<'_> {
     type Request = OpeningRequest;
-    type Work = Answered;
+    type Work = Box<AnsweredCheck>;
 
     async fn admit(
         &mut self,
         newcomer: &mut Newcomer<'_, T>,
         request: OpeningRequest,
     ) -> Step<(Handle, Vec<Arc<str>>)> {
-        let (
-            Native {
-                driver,
-                authenticator,
-                ..
-            },
-            OpeningRequest {
-                attributes,
-                connect,
-            },
-        ) = (self.native, request);
-        let connect = match connect.is_identified() {
-            true => connect,
-            false => introduce(&driver.peers.settings, newcomer)
+        let Native {
+            driver,
+            authenticator,
+            ..
+        } = self.native;
+        let OpeningRequest {
+            attributes,
+            connect,
+        } = request;
+
+        let connect = if connect.is_identified() {
+            connect
+        } else {
+            introduce(&driver.peers.settings, newcomer)
                 .await?
-                .with(connect),
+                .with(connect)
         };
         let authenticated =
             credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
@@ -117,6 +118,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             DisconnectCause::Closed(credentials::rejection(driver.metrics(), &denied))
         })?;
         let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
+
         let mut handle = driver
             .handle_of(who, connect.grant.as_deref())
             .with_heartbeat(connect.options.heartbeat_ms);
@@ -127,30 +129,34 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
                 Liveness::one_way(random::jittered(driver.limits().one_way_lifetime, 0.1))
             }
         };
-        handle = handle.speaking(ClientKind::Native, liveness);
+        handle = handle.with_protocol(ClientKind::Native, liveness);
         self.is_one_way = handle.is_one_way();
         handle = handle.taking_calls(connect.options.calls && !self.is_one_way);
-        (self.is_returning, self.wants_topic_events) =
-            (connect.resume.is_some(), connect.options.topic_events);
+
+        self.is_returning = connect.resume.is_some();
+        self.wants_topic_events = connect.options.topic_events;
+
         if let Some(from) = &connect.resume {
             let policy = handle.policy(driver.peers.settings.policy);
-            match resume::look(&driver.peers, from, &handle.client.user, policy).await {
+            match resume::find_resumable(&driver.peers, from, &handle.client.user, policy).await {
                 Ok(earlier) => self.resumed = Some(Box::new(earlier)),
                 Err(failure) => driver.metrics().resume_failed(failure.word()),
             }
             // The wait for the old gateway does not count for the timeouts of the client.
             handle = handle.for_retry(driver.now_ms());
         }
+
         let past = match &mut self.resumed {
-            Some(earlier) => Past::of(earlier),
+            Some(earlier) => PastStreams::of(earlier),
             None if self.is_returning || connect.options.recovery.returning == Some(true) => {
-                Past::Unknown
+                PastStreams::Unknown
             }
-            None => Past::Nothing,
+            None => PastStreams::Nothing,
         };
         for (topic, decision) in self.resumed.iter().flat_map(|earlier| &earlier.decisions) {
             handle.decide(std::slice::from_ref(topic), Some(*decision));
         }
+
         let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics.clone());
         if let Some(earlier) = &self.resumed {
             handle.await_resumption();
@@ -163,26 +169,23 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         if past.exceeds(&topics) {
             handle.record_unknown_topics();
         }
+
         if let Some(id) = newcomer.socket.event_id() {
             event_source::restore_positions(
                 id,
                 driver.replica(),
-                (&handle, &topics),
+                &handle,
+                &topics,
                 &mut connect.options.recovery,
             );
         }
         if connect.options.recovery.is_on() {
             self.has_streams = true;
-            let (request, id) = (&connect.options.recovery, newcomer.socket.event_id());
-            recovery::begin(
-                &driver.peers.streams,
-                &handle,
-                request,
-                (&topics, &past),
-                id,
-            )
-            .await;
+            let request = &connect.options.recovery;
+            let id = newcomer.socket.event_id();
+            recovery::begin(&driver.peers.streams, &handle, request, &topics, &past, id).await;
         }
+
         Ok((handle, topics))
     }
 
@@ -193,10 +196,8 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         notice: GrantNotice,
         frames: &mut Frames,
     ) -> Step {
-        let (peers, seq) = (
-            &self.native.driver.peers,
-            self.resumed.as_ref().map(|earlier| earlier.seq),
-        );
+        let peers = &self.native.driver.peers;
+        let seq = self.resumed.as_ref().map(|earlier| earlier.seq);
         let continuity = match self.resumed.take() {
             Some(earlier) => resume_here(peers, handle, *earlier, notice.grant).await,
             None => Continuity {
@@ -207,8 +208,12 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         if seq.is_some() && !continuity.resumed {
             handle.record_unknown_topics();
         }
+
         // After a repeated registration the client has another handle.
-        self.publisher.take_if(|_| notice.is_welcome());
+        if notice.is_welcome() {
+            self.publisher = None;
+        }
+
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
         if T::READS_LABELS && notice.is_welcome() {
             frames.label(FrameLabel::Token(
@@ -218,12 +223,12 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
                 seq.filter(|_| continuity.resumed).unwrap_or(0),
             ));
         }
+
         if self.wants_topic_events && self.is_returning && notice.is_welcome() {
-            for changes in subscribe::standing_decisions(peers, handle)
-                .iter()
-                .filter(|of| !of.topics.is_empty())
-            {
-                frames.text(&json_frames::topic_changes(changes));
+            for changes in &subscribe::standing_decisions(peers, handle) {
+                if !changes.topics.is_empty() {
+                    frames.text(&json_frames::topic_changes(changes));
+                }
             }
         }
         Ok(())
@@ -231,6 +236,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
     fn add_push(&mut self, _: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
         let is_wanted = json_frames::add_push(frames, push);
+
         if T::READS_LABELS && !push.is_call {
             frames.label(FrameLabel::Seq(push.seq));
             if let Some((topic, link)) = push.tail.stored() {
@@ -244,11 +250,11 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
-        burst
-            .replies
-            .drain(..)
-            .for_each(|reply| add_reply::<T>(frames, reply, self.wants_topic_events));
+        for reply in burst.replies.drain(..) {
+            add_reply::<T>(frames, reply, self.wants_topic_events);
+        }
         frames.append(burst.frames.take());
+
         if burst.pings.frame {
             self.are_rules_due = true;
             frames.text(&ServerFrame::Ping.to_json());
@@ -271,14 +277,18 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     ) -> impl Future<Output = Step> + Send {
         let request = text_of(message, self.native.driver.limits())
             .and_then(|text| read(self.native, connection, &text));
+
         match request.transpose() {
             None => {}
             Some(Ok(ClientRequest::Pong)) => connection.handle.ponged(),
             Some(Ok(ClientRequest::Ack(ack))) => connection.handle.acked(&ack),
             // The other frames are rarer.
             Some(request) => {
-                self.has_streams |=
-                    matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);
+                if let Ok(ClientRequest::Topics(request)) = &request
+                    && request.recovery.names_a_start
+                {
+                    self.has_streams = true;
+                }
                 return Either::Left(Box::pin(
                     async move { self.answer(connection, request?).await },
                 ));
@@ -287,10 +297,15 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         Either::Right(ready(Ok(())))
     }
 
-    fn poll_work(&mut self, handle: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Answered> {
+    fn poll_work(
+        &mut self,
+        handle: &Arc<Handle>,
+        context: &mut Context<'_>,
+    ) -> Poll<Box<AnsweredCheck>> {
         if !self.has_streams {
             return Poll::Pending;
         }
+
         let streams = &self.native.driver.peers.streams;
         if std::mem::take(&mut self.are_rules_due) {
             streams.follow_new_rules(handle);
@@ -298,19 +313,24 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         self.checks.poll(streams, handle, context)
     }
 
-    async fn complete(&mut self, connection: &mut Connection<'_, T>, answered: Answered) -> Step {
+    async fn complete(
+        &mut self,
+        connection: &mut Connection<'_, T>,
+        answered: Box<AnsweredCheck>,
+    ) -> Step {
         let notices = recovery::apply(&self.native.driver.peers, &connection.handle, *answered);
         if notices.is_empty() {
             return Ok(());
         }
+
         let mut frames = T::frames();
-        notices
-            .iter()
-            .for_each(|notice| add_stream_notice::<T>(&mut frames, notice));
+        for notice in &notices {
+            add_stream_notice::<T>(&mut frames, notice);
+        }
         connection.write(frames).await
     }
 
-    fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
+    fn closing_frames(&self, end: &DisconnectCause) -> Option<Frames> {
         let mut frames = T::frames();
         match end {
             DisconnectCause::Gone(_) | DisconnectCause::Cut(_) => return None,
@@ -336,12 +356,12 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
                         ("invalid_utf8", "a text message is not valid UTF-8")
                     }
                 };
-                let (code, reason, message) =
-                    (*violation as u16, word.to_owned(), Some(why.to_owned()));
+
+                let code = *violation as u16;
                 let goodbye = ServerFrame::Goodbye {
                     code,
-                    reason,
-                    message,
+                    reason: word.to_owned(),
+                    message: Some(why.to_owned()),
                     reconnect: false,
                     after_ms: 0,
                     redirect: None,
@@ -360,15 +380,18 @@ fn read<T>(
     connection: &mut Connection<'_, T>,
     text: &str,
 ) -> Step<Option<ClientRequest>> {
-    let (limits, metrics) = (native.driver.limits(), native.driver.metrics());
+    let limits = native.driver.limits();
+    let metrics = native.driver.metrics();
     if let Some(answer) = AnswerFrame::read(text) {
-        let refusal = answer.take(text.len(), connection, (limits, metrics));
+        let refusal = answer.take(text.len(), connection, limits, metrics);
         return Ok(refusal.map(|frame| ClientRequest::Answer(Box::new(frame))));
     }
+
     // The socket of a client that takes calls lets larger frames pass.
     if text.len() > limits.frame_bytes_max {
         text_of(ClientMessage::Invalid(FrameError::TooLarge), limits)?;
     }
+
     Ok(Some(json_frames::read(text)))
 }
 
@@ -389,10 +412,8 @@ async fn resume_here(
     mut earlier: ResumableClient,
     grant: ConnectionGrant,
 ) -> Continuity {
-    let (seen, known) = (
-        std::mem::take(&mut earlier.seen),
-        std::mem::take(&mut earlier.decisions),
-    );
+    let seen = std::mem::take(&mut earlier.seen);
+    let known = std::mem::take(&mut earlier.decisions);
     let to = ConnectionId {
         epoch: grant.epoch,
         serial: handle.serial(),
@@ -402,23 +423,33 @@ async fn resume_here(
             profile.replaces = Some(earlier.connection())
         });
     }
-    let (start, missed, state) =
-        resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
+
+    let FetchedReplay {
+        start,
+        missed,
+        state,
+    } = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
     let resumed = missed.complete;
     match start {
-        Ok(_) => peers.common.metrics.resumed(),
-        Err(failure) => peers.common.metrics.resume_failed(failure.word()),
+        Ok(_) => peers.connection_context.metrics.resumed(),
+        Err(failure) => peers
+            .connection_context
+            .metrics
+            .resume_failed(failure.word()),
     }
     handle.resume(start.unwrap_or_default(), missed, state.keyed);
+
     // Presence shows the client from now on.
-    peers.table.subscriptions().renamed(to.serial);
+    peers.table.subscriptions().bump_versions(to.serial);
     let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;
+
     for topic in &seen {
         match peers.presence.place_of(topic) {
             Some(place) => peers.presence.show(place, handle.serial()),
             None => handle.reply(Reply::Refusal(None, SubscriptionError::too_much_presence())),
         }
     }
+
     Continuity {
         resumed,
         missed: state.has_missed || lacks_pushes,
@@ -432,8 +463,11 @@ impl NativeClient<'_> {
         connection: &mut Connection<'_, T>,
         request: ClientRequest,
     ) -> Step {
-        let (native, driver, handle) = (self.native, &self.native.driver, &connection.handle);
+        let native = self.native;
+        let driver = &self.native.driver;
+        let handle = &connection.handle;
         let mut frames = T::frames();
+
         let answer = match request {
             ClientRequest::Pong | ClientRequest::Ack(..) => None,
             ClientRequest::Answer(answer) => Some(*answer),
@@ -441,10 +475,9 @@ impl NativeClient<'_> {
                 let ended = (T::READS_LABELS && !request.begins).then(|| request.topics.clone());
                 let answer = subscribe::take(native, handle, request).await;
                 if !matches!(answer, Some(ServerFrame::Error { .. })) {
-                    ended
-                        .iter()
-                        .flatten()
-                        .for_each(|topic| forget_position(&mut frames, topic));
+                    for topic in ended.iter().flatten() {
+                        forget_position(&mut frames, topic);
+                    }
                 }
                 answer
             }
@@ -460,22 +493,22 @@ impl NativeClient<'_> {
             }
             ClientRequest::Status(request) => presence_data::set_status(native, handle, request),
             ClientRequest::Refresh(refresh) => {
-                credentials::refresh(native, handle, *refresh)
-                    .await
-                    .iter()
-                    .for_each(|of| frames.text(&of.to_json()));
+                for frame in credentials::refresh(native, handle, *refresh).await {
+                    frames.text(&frame.to_json());
+                }
                 None
             }
-            ClientRequest::Garbage(why) => {
+            ClientRequest::Malformed(why) => {
                 return Err(DisconnectCause::Closed(CloseReason::because(
                     CloseCode::BadProtocol,
                     why,
                 )));
             }
         };
-        answer
-            .into_iter()
-            .for_each(|answer| frames.text(&answer.to_json()));
+
+        if let Some(answer) = answer {
+            frames.text(&answer.to_json());
+        }
         connection.write(frames).await
     }
 }
@@ -490,11 +523,11 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
         && T::READS_LABELS
         && !changes.begins
     {
-        changes
-            .topics
-            .iter()
-            .for_each(|topic| forget_position(frames, scope::bare(topic)));
+        for topic in &changes.topics {
+            forget_position(frames, scope::bare(topic));
+        }
     }
+
     let frame = match reply {
         Reply::Subscribed(re, revision, _) => answer_frame(re, Ok(revision)),
         Reply::Refusal(re, why) => answer_frame(re, Err(why)),
@@ -517,7 +550,8 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
         }
         Reply::Notice(Notice::Channel(_) | Notice::Topics(_)) => None,
     };
-    frame
-        .into_iter()
-        .for_each(|frame| frames.text(&frame.to_json()));
+
+    if let Some(frame) = frame {
+        frames.text(&frame.to_json());
+    }
 }

@@ -10,6 +10,7 @@ use switchboard_wire::client::{RawValueEq, ServerFrame};
 use switchboard_wire::close::CloseCode;
 
 use super::json_frames::{self, ConnectRequest};
+use super::requests::RefreshRequest;
 use super::{Native, presence_data};
 use crate::admission::authenticator::{Authenticator, is_revoked};
 use crate::connection::close_reason::CloseReason;
@@ -38,13 +39,11 @@ pub(super) fn bearer<'a>(headers: &'a HeaderMap, protocols: &[&'a str]) -> Optio
             .eq_ignore_ascii_case(BEARER_SCHEME)
             .then_some(token.trim())
     });
-    of_header
-        .chain(
-            protocols
-                .iter()
-                .filter_map(|protocol| protocol.strip_prefix(BEARER_PROTOCOL)),
-        )
-        .next()
+    let of_protocols = protocols
+        .iter()
+        .filter_map(|protocol| protocol.strip_prefix(BEARER_PROTOCOL));
+
+    of_header.chain(of_protocols).next()
 }
 
 /// Whether one of the subprotocols carries a token.
@@ -64,9 +63,11 @@ pub(super) async fn authenticate(
     if connect.grant.is_some() {
         return Ok(connect);
     }
-    let (token, claimed_app) = (connect.token.take(), connect.claimed_app.take());
-    let grant = match (&authenticator.admission, &authenticator.tokens, &token) {
-        (Some(admission), ..) => {
+
+    let token = connect.token.take();
+    let claimed_app = connect.claimed_app.take();
+    let grant = match (&authenticator.auth_service, &authenticator.tokens, &token) {
+        (Some(service), ..) => {
             let claimed = ClientClaims {
                 token: token.as_deref(),
                 app: claimed_app.as_deref().filter(|id| is_app_id(id)),
@@ -75,7 +76,7 @@ pub(super) async fn authenticate(
                 topics: &connect.topics,
                 ..ClientClaims::default()
             };
-            let grant = admission
+            let grant = service
                 .ask(
                     &claimed,
                     attributes.unwrap_or(&RequestAttributes::default()),
@@ -87,6 +88,7 @@ pub(super) async fn authenticate(
         (None, Some(tokens), Some(token)) => {
             let grant = tokens.verify(token).await?;
             connect.app = authenticator.find_app(grant.app.as_deref()).await?;
+
             if is_revoked(
                 &authenticator.replica,
                 &connect.stored(&grant.user),
@@ -112,6 +114,7 @@ pub(super) async fn authenticate(
             return Ok(connect);
         }
     };
+
     connect.user = Some(grant.user.to_string());
     connect.device = grant
         .device
@@ -129,26 +132,12 @@ pub(super) async fn authenticate(
 /// Close reason for a client that was rejected after its upgrade.
 pub(super) fn rejection(metrics: &GatewayMetrics, denied: &AdmissionError) -> CloseReason {
     metrics.auth_failed(denied.reason);
-    let code = if denied.kind == AdmissionErrorKind::ForNow {
+    let code = if denied.kind == AdmissionErrorKind::Temporary {
         CloseCode::Overloaded
     } else {
         CloseCode::Unauthorized
     };
     CloseReason::because(code, denied.to_string())
-}
-
-/// Request of a client to replace its token, or to ask the authorization service again.
-#[derive(Debug)]
-pub(super) struct RefreshRequest {
-    pub(super) id: Option<Box<RawValue>>,
-    pub(super) token: Option<String>,
-}
-
-impl PartialEq for RefreshRequest {
-    fn eq(&self, other: &Self) -> bool {
-        self.token == other.token
-            && self.id.as_deref().map(RawValue::get) == other.id.as_deref().map(RawValue::get)
-    }
 }
 
 /// Checks further credentials of a connected client, and returns their permissions. An
@@ -159,8 +148,8 @@ async fn check(
     token: Option<&str>,
     topics: &[String],
 ) -> Result<Grant, AdmissionError> {
-    let grant = match (&authenticator.admission, &authenticator.tokens, token) {
-        (Some(admission), ..) => {
+    let grant = match (&authenticator.auth_service, &authenticator.tokens, token) {
+        (Some(service), ..) => {
             let id = |bound: ConnectionGrant| {
                 ConnectionId {
                     epoch: bound.epoch,
@@ -178,7 +167,8 @@ async fn check(
                 connection: handle.grant().map(id),
                 foreign: None,
             };
-            admission
+
+            service
                 .ask(&claimed, &RequestAttributes::of_connected(handle))
                 .await?
         }
@@ -186,13 +176,15 @@ async fn check(
         (None, Some(_), None) => return Err(TokenError::Missing.into()),
         (None, None, _) => return Err(TokenError::NotConfigured.into()),
     };
+
     let app = authenticator.known_app(grant.app.as_deref())?;
     let user = scope::stored(app.as_ref().map(|app| &*app.id), &grant.user);
-    if authenticator.admission.is_none()
+    if authenticator.auth_service.is_none()
         && is_revoked(&authenticator.replica, &user, grant.issued_ms)
     {
         return Err(TokenError::Revoked.into());
     }
+
     if user == handle.client.user {
         Ok(grant)
     } else {
@@ -214,7 +206,12 @@ pub(super) async fn check_while_open(
     };
     // The wait for the end has consumed wake-ups that were meant for the socket task.
     handle.wake();
-    Some(checked?.inspect_err(|denied| authenticator.metrics.auth_failed(denied.reason)))
+
+    let checked = checked?;
+    if let Err(denied) = &checked {
+        authenticator.metrics.auth_failed(denied.reason);
+    }
+    Some(checked)
 }
 
 /// Error frame for credentials that were refused.
@@ -228,7 +225,7 @@ pub(super) fn refusal(id: Option<&RawValue>, denied: &AdmissionError) -> ServerF
         id,
         code,
         denied.to_string(),
-        denied.kind == AdmissionErrorKind::ForNow,
+        denied.kind == AdmissionErrorKind::Temporary,
     )
 }
 
@@ -240,24 +237,28 @@ pub(super) async fn refresh(
     handle: &Handle,
     refresh: RefreshRequest,
 ) -> Vec<ServerFrame> {
-    let (RefreshRequest { id, token }, authenticator) = (refresh, &native.authenticator);
-    if token.is_none() && authenticator.admission.is_none() {
+    let RefreshRequest { id, token } = refresh;
+    let authenticator = &native.authenticator;
+    if token.is_none() && authenticator.auth_service.is_none() {
         return vec![json_frames::error(
             id.as_deref(),
             "bad_request",
             "a refresh brings a token",
         )];
     }
+
     let grant = match check_while_open(authenticator, handle, token.as_deref(), &[]).await {
         Some(Ok(grant)) => grant,
         Some(Err(denied)) => return vec![refusal(id.as_deref(), &denied)],
         None => return Vec::new(),
     };
+
     handle.permissions.renew(&grant);
     let failure = match grant.meta {
         Some(meta) => presence_data::take_meta(native, handle, meta).await,
         None => None,
     };
+
     let ok = |id| ServerFrame::Ok {
         re: Box::new(RawValueEq(id)),
         revision: authenticator.replica.revision(),

@@ -28,8 +28,8 @@ pub(super) const PATH: &str = "/sse";
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET, POST, OPTIONS");
 
-/// Headers of a stream. They keep proxies from caching, compressing and buffering it.
-const STREAM_HEADERS: [(HeaderName, &str); 3] = [
+/// Headers of an event stream. They keep proxies from caching, compressing and buffering it.
+const EVENT_STREAM_HEADERS: [(HeaderName, &str); 3] = [
     (header::CONTENT_TYPE, "text/event-stream; charset=utf-8"),
     (header::CACHE_CONTROL, "no-cache, no-store, no-transform"),
     (HeaderName::from_static("x-accel-buffering"), "no"),
@@ -38,16 +38,16 @@ const STREAM_HEADERS: [(HeaderName, &str); 3] = [
 /// Header of a proxy that tries another gateway after 503, and keeps that status from the client.
 const FAILOVER: &str = "switchboard-failover";
 
-/// Parameters of a stream beside those of a WebSocket.
+/// Parameters of an event stream beside those of a WebSocket.
 #[derive(Debug)]
-struct StreamOptions {
+struct EventStreamOptions {
     /// Whether the client posts frames.
     posts: bool,
     writes_ids: bool,
     last_id: Option<EventId>,
 }
 
-impl StreamOptions {
+impl EventStreamOptions {
     fn read(request: &Request, last_id: Option<&str>) -> Self {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
             .map(|pairs| pairs.0)
@@ -58,6 +58,7 @@ impl StreamOptions {
                 .rfind(|(key, value)| key == name && !value.is_empty())
                 .map(|pair| &*pair.1)
         };
+
         Self {
             posts: value("post").is_some_and(is_on),
             writes_ids: value("ids").is_none_or(is_on),
@@ -74,26 +75,26 @@ fn is_on(value: &str) -> bool {
 
 /// Answers any request to [`PATH`].
 pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<Body> {
-    if let Err(refusal) = native.driver.entrance.check_page(request.headers()) {
+    if let Err(refusal) = native.driver.admission.check_page(request.headers()) {
         if request.method() == Method::GET {
             native.driver.metrics().turned_away(refusal.result);
         }
         return refusal.response();
     }
+
     let origin = request.headers().get(header::ORIGIN).cloned();
     let mut response = match *request.method() {
         Method::GET => open(native, request).await,
         Method::POST => posts::answer(&native.driver.peers, request.into_body()).await,
         Method::OPTIONS => preflight(request.headers()),
         _ => {
-            let (status, why) = (
-                StatusCode::METHOD_NOT_ALLOWED,
-                "GET opens an event stream, and POST sends frames",
-            );
+            let status = StatusCode::METHOD_NOT_ALLOWED;
+            let why = "GET opens an event stream, and POST sends frames";
             let refusal = Refusal::new(status, ErrorCode::MethodNotAllowed, why, "bad_request");
             ([(header::ALLOW, METHODS)], refusal.response()).into_response()
         }
     };
+
     let headers = response.headers_mut();
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = origin {
@@ -120,6 +121,7 @@ fn preflight(request: &HeaderMap) -> Response<Body> {
     if let Some(names) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
     }
+
     (StatusCode::NO_CONTENT, headers).into_response()
 }
 
@@ -142,66 +144,73 @@ async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
         )
             .into_response();
     }
-    let options = StreamOptions::read(&request, last_id.as_deref());
+
+    let options = EventStreamOptions::read(&request, last_id.as_deref());
     let repeated_id = options.last_id.clone().filter(|_| options.writes_ids);
     let fails_over = request
         .headers()
         .get(FAILOVER)
         .is_some_and(|value| value.to_str().is_ok_and(is_on));
+
     let refusal = match admit(native, request, options).await {
-        Ok(response) => return (STREAM_HEADERS, response).into_response(),
+        Ok(response) => return (EVENT_STREAM_HEADERS, response).into_response(),
         Err(refusal) => refusal,
     };
     native.driver.metrics().turned_away(refusal.result);
+
     let is_draining = native.driver.table().draining.is_draining();
     let retry = if is_draining {
         sse::retry_elsewhere_delay()
     } else {
         sse::retry_delay()
     };
-    match refusal
-        .goodbye(retry)
-        .filter(|_| !(fails_over && refusal.is_unavailable()))
-    {
-        Some(goodbye) => {
+
+    let needs_status = fails_over && refusal.is_unavailable();
+    match refusal.goodbye(retry) {
+        Some(goodbye) if !needs_status => {
             let stream = sse::opening(retry, repeated_id.as_ref(), Some(&goodbye.to_json()));
-            (STREAM_HEADERS, [(header::CONNECTION, "close")], stream).into_response()
+            (
+                EVENT_STREAM_HEADERS,
+                [(header::CONNECTION, "close")],
+                stream,
+            )
+                .into_response()
         }
-        None => refusal.response(),
+        _ => refusal.response(),
     }
 }
 
 async fn admit(
     native: &Arc<Native>,
     request: Request,
-    options: StreamOptions,
+    options: EventStreamOptions,
 ) -> Result<Response<Body>, Refusal> {
-    let (
-        StreamOptions {
-            posts,
-            writes_ids,
-            last_id,
-        },
-        driver,
-    ) = (options, &native.driver);
-    driver.entrance.await_lease().await;
+    let EventStreamOptions {
+        posts,
+        writes_ids,
+        last_id,
+    } = options;
+    let driver = &native.driver;
+
+    driver.admission.await_lease().await;
     let mut arrival = opening::admit(native, &request, UpgradeQuery::of(&request, &[])?)?;
+
     let connect = &mut arrival.request.connect;
     connect.options.recovery.recover.get_or_insert(true);
-    last_id.iter().for_each(|id| prefer(id, connect));
+    if let Some(id) = &last_id {
+        prefer_event_id(id, connect);
+    }
+
     // Without posts, no `connect` frame can follow.
     if connect.is_identified() || !posts {
         opening::authenticate(native, &mut arrival.request).await?;
     }
-    let (mailbox, settings) = (
-        posts.then(|| driver.peers.mailboxes.open()),
-        &driver.peers.settings,
-    );
+
+    let mailbox = posts.then(|| driver.peers.mailboxes.open());
+    let settings = &driver.peers.settings;
     let opened = mailbox.as_ref().map(|mailbox| {
-        let (secret, bytes_max) = (
-            mailbox.secret(&settings.id),
-            mailbox::frame_bytes_max(&settings.clients),
-        );
+        let secret = mailbox.secret(&settings.id);
+        let bytes_max = mailbox::frame_bytes_max(&settings.clients);
         format!(r#"{{"type":"opened","secret":"{secret}","frame_bytes_max":{bytes_max}}}"#)
     });
     let start = sse::opening(
@@ -209,11 +218,10 @@ async fn admit(
         last_id.as_ref().filter(|_| writes_ids),
         opened.as_deref(),
     );
-    let (native, coding, mut headers) = (
-        Arc::clone(native),
-        BodyCoding::of(request.version()),
-        HeaderMap::new(),
-    );
+
+    let native = Arc::clone(native);
+    let coding = BodyCoding::of(request.version());
+    let mut headers = HeaderMap::new();
     let response = taking_over(coding.begin(&mut headers, &start), move |mut socket| {
         if !posts {
             socket.limit_unacknowledged(native.driver.limits().write_stall);
@@ -234,32 +242,35 @@ async fn admit(
 }
 
 /// Lets an event id win over the URL, which `EventSource` repeats at every reconnect.
-fn prefer(id: &EventId, connect: &mut ConnectRequest) {
+fn prefer_event_id(id: &EventId, connect: &mut ConnectRequest) {
     connect.resume = Some(id.resume_from());
+
     let recovery = &mut connect.options.recovery;
     recovery.returning = Some(true);
     recovery
         .since
         .retain(|topic, _| topic.is_empty() || id.position(StreamKey::of(Some(topic))).is_none());
-    recovery
-        .inbox_since
-        .take_if(|_| id.position(StreamKey::INBOX).is_some());
+    if id.position(StreamKey::INBOX).is_some() {
+        recovery.inbox_since = None;
+    }
 }
 
-/// Starts the first streams of a client at the positions in its event id. The id keeps those of
-/// other topics, which a service may subscribe again, unless it has unsubscribed them.
+/// Starts the first stored streams of a client at the positions in its event id. The id keeps those
+/// of other topics, which a service may subscribe again, unless it has unsubscribed them.
 pub(super) fn restore_positions(
     id: &mut EventId,
     view: &impl View,
-    (handle, topics): (&Handle, &[Arc<str>]),
+    handle: &Handle,
+    topics: &[Arc<str>],
     recovery: &mut RecoveryRequest,
 ) {
     let key_of = |topic: &str| StreamKey::of(Some(scope::bare(topic)));
-    let ended = handle
-        .decisions()
-        .into_iter()
-        .filter(|(_, decision)| *decision == TopicDecision::Unsubscribed);
-    ended.for_each(|(topic, _)| id.set_position(key_of(&topic), None));
+    for (topic, decision) in handle.decisions() {
+        if decision == TopicDecision::Unsubscribed {
+            id.set_position(key_of(&topic), None);
+        }
+    }
+
     // A stream without a rule has had no position to lose.
     let since = |key, kind, name| {
         id.position(key)

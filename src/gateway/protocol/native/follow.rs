@@ -5,20 +5,13 @@ use std::sync::Arc;
 use switchboard_directory::limits::is_user;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
-use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::client::ServerFrame;
 
 use super::json_frames;
+use super::requests::FollowRequest;
 use crate::connection::handle::Handle;
 use crate::presence::users::{FollowError, UserFollowers};
 use crate::replica::Replica;
-
-/// Request to start or stop following users.
-#[derive(Debug, PartialEq)]
-pub(super) struct FollowRequest {
-    pub(super) id: Option<RawValueEq>,
-    pub(crate) users: Vec<String>,
-    pub(super) begins: bool,
-}
 
 /// Handles a request. Returns the answer, if the request gets one.
 pub(crate) fn take(
@@ -36,6 +29,7 @@ pub(crate) fn take(
             temporary,
         ))
     };
+
     if users.is_empty() {
         return refuse(
             "bad_request",
@@ -62,6 +56,7 @@ pub(crate) fn take(
         );
         return refuse("forbidden", why, false);
     }
+
     let app = scope::app_of(&handle.client.user);
     let users: Vec<Arc<str>> = users.iter().map(|user| scope::stored(app, user)).collect();
     if !begins {
@@ -73,6 +68,7 @@ pub(crate) fn take(
             refused == FollowError::Gateway,
         );
     }
+
     id.map(|re| ServerFrame::Ok {
         re: Box::new(re),
         revision: replica.revision(),

@@ -31,6 +31,7 @@ pub fn frames(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
+
     if let ClientRequest::Answer(answer) = json_frames::read(text) {
         check_answer(text, &answer.to_json());
     }
@@ -39,12 +40,14 @@ pub fn frames(data: &[u8]) {
         serde_json::from_str::<&RawValue>(&json)
             .expect("the response to a call contains this text as it is");
     }
+
     let Some(connect) = json_frames::read_connect(text) else {
         return;
     };
     let Ok(who) = identify(&connect, None) else {
         return;
     };
+
     assert!(
         is_user(&who.user) && is_optional_name(&who.device),
         "{who:?}"
@@ -64,6 +67,7 @@ fn check_answer(asked: &str, answer: &str) {
         #[serde(borrow, default)]
         id: Option<&'a RawValue>,
     }
+
     let RequestId { id } = serde_json::from_str(asked).expect("only what is JSON is answered");
     let Answer { kind, re } = serde_json::from_str(answer).expect("an answer is JSON");
     assert_eq!(
@@ -81,6 +85,7 @@ pub fn sockets(data: &[u8]) {
         ..ClientLimits::default()
     };
     let mut socket = WebSocket::new(tokio::io::join(data, tokio::io::sink()), &limits);
+
     for _ in 0..=data.len() {
         match at_once(socket.receive()) {
             SocketEvent::Message(ClientMessage::Text(text)) => {
@@ -94,7 +99,7 @@ pub fn sockets(data: &[u8]) {
             SocketEvent::Message(ClientMessage::Binary(bytes)) => {
                 assert!(bytes.len() <= limits.frame_bytes_max)
             }
-            SocketEvent::Life => {}
+            SocketEvent::Control => {}
             SocketEvent::Message(ClientMessage::Invalid(_)) | SocketEvent::Closed(_) => return,
         }
     }
@@ -112,6 +117,7 @@ pub fn upgrades(data: &[u8]) {
     let Some(Ok(uri)) = lines.next().map(Uri::try_from) else {
         return;
     };
+
     let mut headers = HeaderMap::new();
     for line in lines {
         let (name, value) = line.split_at(
@@ -119,14 +125,13 @@ pub fn upgrades(data: &[u8]) {
                 .position(|byte| *byte == b':')
                 .unwrap_or(line.len()),
         );
-        let (name, value) = (
-            HeaderName::from_bytes(name),
-            HeaderValue::from_bytes(value.trim_ascii_start()),
-        );
+        let name = HeaderName::from_bytes(name);
+        let value = HeaderValue::from_bytes(value.trim_ascii_start());
         if let (Ok(name), Ok(value)) = (name, value) {
             headers.append(name, value);
         }
     }
+
     match handshake_key(&headers) {
         Ok(key) => assert_eq!(key.len(), 24),
         Err(refusal) => assert!(refusal.response().status().is_client_error()),
@@ -134,6 +139,7 @@ pub fn upgrades(data: &[u8]) {
     for protocol in protocols(&headers) {
         assert_eq!(protocol, protocol.trim());
     }
+
     let Some(asked) = UpgradeQuery::read(&uri) else {
         return;
     };

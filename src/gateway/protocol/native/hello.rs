@@ -24,17 +24,19 @@ pub(super) async fn introduce(
     newcomer
         .send(&json_frames::hello(&settings.clients).to_json())
         .await?;
+
     loop {
         let text = text_of(newcomer.receive().await?, &settings.clients)?;
         let refusal = |id: Option<&RawValue>, why: &str| json_frames::error(id, "bad_request", why);
         let too_early = |id: Option<RawValueEq>, why| refusal(id.as_ref().map(|id| &*id.0), why);
+
         let answer = match json_frames::read_connect(&text) {
             Some(connect) => match describe_error(settings, &connect, &text) {
                 Some(why) => refusal(connect.id.as_deref(), &why),
                 None => return Ok(connect),
             },
             None => match json_frames::read(&text) {
-                ClientRequest::Garbage(why) => {
+                ClientRequest::Malformed(why) => {
                     return Err(DisconnectCause::Closed(CloseReason::because(
                         CloseCode::BadProtocol,
                         why,
@@ -63,6 +65,7 @@ pub(super) async fn introduce(
                 ClientRequest::Pong | ClientRequest::Ack(..) => continue,
             },
         };
+
         newcomer.send(&answer.to_json()).await?;
     }
 }
@@ -73,9 +76,10 @@ fn describe_error(settings: &Settings, connect: &ConnectRequest, text: &str) -> 
     if connect.user.is_none() && connect.token.is_none() && !is_asked {
         return Some(format!(
             "the frame names no \"user\"{}",
-            json_frames::meant(text, "user")
+            json_frames::field_hint(text, "user")
         ));
     }
+
     wrong_field(connect).map(str::to_owned)
 }
 
@@ -91,6 +95,7 @@ fn wrong_field(connect: &ConnectRequest) -> Option<&'static str> {
     {
         return Some("\"device\" is at most 128 bytes of text without control characters");
     }
+
     let meta = connect.meta.as_deref().filter(|meta| *meta != "null");
     let meta_fits = meta.is_none_or(|meta| meta.starts_with('{') && meta.len() <= TEXT_BYTES_MAX);
     (!meta_fits).then_some("\"meta\" is a JSON object of at most 4096 bytes")
@@ -109,6 +114,7 @@ pub(super) fn identify(
     if let Some(why) = wrong_field(connect) {
         return Err(refuse(why));
     }
+
     let device = connect.device.as_deref().unwrap_or_default();
     let meta = connect.meta.as_deref().filter(|meta| *meta != "null");
     Ok(ClientInfo {

@@ -1,5 +1,7 @@
 //! JSON frames of client sockets, in both directions.
 
+mod diagnosis;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,12 +17,10 @@ use switchboard_wire::close;
 use switchboard_wire::peer::ReplyError;
 use switchboard_wire::trace::Trace;
 
-use super::credentials::RefreshRequest;
-use super::follow::FollowRequest;
-use super::presence_data::StatusRequest;
-use super::publish::PublishRequest;
 use super::recovery_request::RecoveryRequest;
-use super::subscribe::SubscriptionRequest;
+use super::requests::{
+    FollowRequest, PublishRequest, RefreshRequest, StatusRequest, SubscriptionRequest,
+};
 use crate::connection::acknowledgement::Acknowledgement;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
@@ -32,13 +32,13 @@ use crate::settings::ClientLimits;
 use crate::tokens::Grant;
 use crate::transport::frames::Frames;
 use crate::upstream::SendRequest;
+pub(crate) use diagnosis::field_hint;
 
 /// Builds the frame that asks the client for a `connect` frame.
 pub(crate) fn hello(limits: &ClientLimits) -> ServerFrame {
-    let (heartbeat_ms, timeout_ms) = (millis(limits.heartbeat), millis(limits.pong_timeout));
     ServerFrame::Hello {
-        heartbeat_ms,
-        timeout_ms,
+        heartbeat_ms: millis(limits.heartbeat),
+        timeout_ms: millis(limits.pong_timeout),
         frame_bytes_max: limits.frame_bytes_max as u64,
     }
 }
@@ -70,6 +70,7 @@ pub(crate) fn announce(
         #[serde(skip_serializing_if = "Option::is_none")]
         answer_bytes_max: Option<usize>,
     }
+
     let GrantNotice {
         grant, revision, ..
     } = announce;
@@ -78,6 +79,7 @@ pub(crate) fn announce(
         serial: handle.serial(),
     }
     .to_string();
+
     if !announce.is_welcome() {
         return ServerFrame::Rebound {
             connection,
@@ -87,6 +89,7 @@ pub(crate) fn announce(
         }
         .to_json();
     }
+
     let frame = ServerFrame::Welcome {
         connection,
         epoch: grant.epoch,
@@ -99,6 +102,7 @@ pub(crate) fn announce(
         heartbeat_ms: handle.heartbeat_ms(),
         timeout_ms: millis(peers.settings.clients.pong_timeout),
     };
+
     let answer_bytes_max = handle
         .takes_calls()
         .then_some(peers.settings.clients.frame_bytes_max);
@@ -115,22 +119,20 @@ pub(crate) fn announce(
 /// Encodes the frame about subscriptions that a service has begun or ended.
 pub(super) fn topic_changes(TopicChanges { begins, topics }: &TopicChanges) -> String {
     let topics: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
-    format!(
-        r#"{{"type":"{}","topics":{}}}"#,
-        if *begins {
-            "subscribed"
-        } else {
-            "unsubscribed"
-        },
-        json!(topics)
-    )
+    let kind = if *begins {
+        "subscribed"
+    } else {
+        "unsubscribed"
+    };
+    format!(r#"{{"type":"{kind}","topics":{}}}"#, json!(topics))
 }
 
 /// Adds a push or a call. A client wants every one.
 pub(crate) fn add_push(frames: &mut Frames, push: OutgoingPush<'_>) -> bool {
-    let (head, rest) = match push.is_call {
-        true => call_frame(push.granted, push.tail),
-        false => push_frame(push.seq, push.granted, push.tail),
+    let (head, rest) = if push.is_call {
+        call_frame(push.granted, push.tail)
+    } else {
+        push_frame(push.seq, push.granted, push.tail)
     };
     frames.parts(&[head.as_bytes(), rest.as_bytes()]);
     true
@@ -191,17 +193,15 @@ pub(super) enum ClientRequest {
     /// Sets the status that presence shows.
     Status(StatusRequest),
     /// The text is not a frame, for this reason. The gateway closes the connection.
-    Garbage(String),
+    Malformed(String),
 }
-
-mod diagnosis;
-pub(crate) use diagnosis::meant;
 
 /// Parses a text frame of a client that has been identified.
 pub(super) fn read(text: &str) -> ClientRequest {
     let Some(frame) = frame(text) else {
         return diagnosis::explain(text);
     };
+
     let refuse = |code, why: String| ClientRequest::Answer(Box::new(error(frame.id, code, why)));
     match (frame.kind.as_ref(), frame.seq) {
         ("pong", _) => ClientRequest::Pong,
@@ -215,7 +215,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
         }
         ("ack", None) => {
             let why = "an ack names the \"seq\" up to which everything was received";
-            refuse("bad_request", format!("{why}{}", meant(text, "seq")))
+            refuse("bad_request", format!("{why}{}", field_hint(text, "seq")))
         }
         ("connect", _) => refuse(
             "bad_request",
@@ -224,7 +224,10 @@ pub(super) fn read(text: &str) -> ClientRequest {
         ("subscribe" | "unsubscribe", _) if frame.topics.as_ref().is_none_or(Vec::is_empty) => {
             refuse(
                 "bad_request",
-                format!("the frame names no \"topics\"{}", meant(text, "topics")),
+                format!(
+                    "the frame names no \"topics\"{}",
+                    field_hint(text, "topics")
+                ),
             )
         }
         (kind @ ("subscribe" | "unsubscribe"), _) => ClientRequest::Topics(SubscriptionRequest {
@@ -277,7 +280,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
                 "bad_request",
                 format!(
                     "there is no frame of type {kind:?}{}",
-                    diagnosis::meant_kind(&kind)
+                    diagnosis::kind_hint(&kind)
                 ),
             )
         }
@@ -294,14 +297,16 @@ fn trace_of(frame: &str) -> Option<Trace> {
         #[serde(borrow)]
         tracestate: Option<&'a RawValue>,
     }
+
     // Most frames have none, and are not parsed twice.
+    if !frame.contains("traceparent") {
+        return None;
+    }
     let Fields {
         traceparent,
         tracestate,
-    } = frame
-        .contains("traceparent")
-        .then(|| serde_json::from_str(frame))?
-        .ok()?;
+    } = serde_json::from_str(frame).ok()?;
+
     let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
     Trace::read(
         None,
@@ -316,11 +321,11 @@ fn errors_of(frame: &str) -> Option<BTreeMap<u64, ReplyError>> {
     struct Fields {
         errors: Option<BTreeMap<u64, ReplyError>>,
     }
-    frame
-        .contains("errors")
-        .then(|| serde_json::from_str::<Fields>(frame))?
-        .ok()?
-        .errors
+
+    if !frame.contains("errors") {
+        return None;
+    }
+    serde_json::from_str::<Fields>(frame).ok()?.errors
 }
 
 /// Parses a frame, which has to be an object. The deserializer alone would also accept an array of
@@ -390,20 +395,17 @@ impl ConnectOptions {
             #[serde(borrow)]
             calls: Option<&'a RawValue>,
         }
-        let (
-            Fields {
-                heartbeat_ms,
-                topic_events,
-                calls,
-            },
-            mut options,
-        ) = (
-            serde_json::from_str(text).unwrap_or_default(),
-            Self {
-                recovery: RecoveryRequest::of_frame(text),
-                ..Self::default()
-            },
-        );
+
+        let Fields {
+            heartbeat_ms,
+            topic_events,
+            calls,
+        } = serde_json::from_str(text).unwrap_or_default();
+        let mut options = Self {
+            recovery: RecoveryRequest::of_frame(text),
+            ..Self::default()
+        };
+
         for (name, value) in [
             ("heartbeat_ms", heartbeat_ms),
             ("topic_events", topic_events),
@@ -526,7 +528,7 @@ mod tests {
             r#"{"type":"ack","seq":1,"seq":2}"#,
         ] {
             assert!(
-                matches!(read(garbage), ClientRequest::Garbage(_)),
+                matches!(read(garbage), ClientRequest::Malformed(_)),
                 "{garbage}"
             );
         }

@@ -5,7 +5,7 @@
 //! - `client`: requests and answers of one client; `subscribe`, `follow`, `publish`,
 //!   `presence_data`: kinds of them
 //! - `recovery`: stored messages that a client lacks; `recovery_request`: its wishes about them
-//! - `json_frames`: frames in both directions
+//! - `json_frames`: frames in both directions; `requests`: their parsed forms
 
 mod answers;
 mod client;
@@ -22,6 +22,7 @@ mod presence_data;
 mod publish;
 mod recovery;
 pub(crate) mod recovery_request;
+mod requests;
 mod subscribe;
 #[cfg(test)]
 mod tests;

@@ -28,15 +28,14 @@ pub(super) fn admit(
     request: &Request,
     query: UpgradeQuery,
 ) -> Result<Box<Arrival<OpeningRequest>>, Refusal> {
-    let (
-        Native {
-            driver,
-            authenticator,
-            ..
-        },
-        headers,
-    ) = (native, request.headers());
+    let Native {
+        driver,
+        authenticator,
+        ..
+    } = native;
+    let headers = request.headers();
     let (address, remote) = client_address(request);
+
     if !driver.peers.settings.asks_who_clients_are()
         && (query.token.is_some() || headers.contains_key(header::AUTHORIZATION))
     {
@@ -45,6 +44,7 @@ pub(super) fn admit(
     if authenticator.tokens.is_some() && query.user.is_some() && query.token.is_none() {
         return Err(unauthorized(driver.metrics(), TokenError::Missing));
     }
+
     if query.user.as_deref().is_some_and(|user| !is_user(user)) {
         return Err(bad(&format!(
             "a user is 1 to {USER_BYTES_MAX} bytes of text without control characters"
@@ -59,6 +59,7 @@ pub(super) fn admit(
             "a device is at most 128 bytes of text without control characters",
         ));
     }
+
     // The app of the client is not known yet. Its subscription checks the exact limit.
     let bytes_max = || {
         if driver.replica().directory().apps().current().is_empty() {
@@ -74,7 +75,9 @@ pub(super) fn admit(
     {
         return Err(bad(&bad_topic(bytes_max())));
     }
-    let permit = driver.entrance.take_permit(headers, address)?;
+
+    let permit = driver.admission.take_permit(headers, address)?;
+
     let trace = driver.trace_of(headers);
     let attributes = || {
         Box::new(RequestAttributes::of(
@@ -83,14 +86,13 @@ pub(super) fn admit(
             trace.clone(),
         ))
     };
-    let attributes = authenticator.admission.is_some().then(attributes);
-    let (deadline, request) = (
-        Deadline::after(driver.limits().connect_timeout),
-        OpeningRequest {
-            attributes,
-            connect: query.connect(),
-        },
-    );
+    let attributes = authenticator.auth_service.is_some().then(attributes);
+
+    let deadline = Deadline::after(driver.limits().connect_timeout);
+    let request = OpeningRequest {
+        attributes,
+        connect: query.connect(),
+    };
     Ok(Box::new(Arrival {
         permit,
         remote,
@@ -117,6 +119,7 @@ pub(super) async fn authenticate(
     *connect = checked
         .await
         .map_err(|denied| unauthorized(native.driver.metrics(), denied))?;
+
     if connect.is_identified() {
         Ok(())
     } else {
@@ -160,6 +163,7 @@ impl UpgradeQuery {
 
     pub(crate) fn read(uri: &Uri) -> Option<Self> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
+
         let mut query = Self::default();
         for (name, value) in pairs {
             match name.as_str() {
@@ -194,12 +198,14 @@ impl UpgradeQuery {
             seq,
             mut options,
         } = self;
+
         // A client repeats the rest of its URL, so `last` there is no new wish.
         options.recovery.returning = options
             .recovery
             .returning
             .or(resume.is_some().then_some(true));
         let resume = resume.map(|token| ResumeFrom { token, seq });
+
         ConnectRequest {
             user,
             device,
@@ -217,9 +223,10 @@ impl UpgradeQuery {
 fn unauthorized(metrics: &GatewayMetrics, denied: impl Into<AdmissionError>) -> Refusal {
     let denied: AdmissionError = denied.into();
     metrics.auth_failed(denied.reason);
+
     let why = denied.to_string();
     match denied.kind {
-        AdmissionErrorKind::ForNow => Refusal::unavailable(&why),
+        AdmissionErrorKind::Temporary => Refusal::unavailable(&why),
         AdmissionErrorKind::Forbidden => Refusal::new(
             StatusCode::FORBIDDEN,
             ErrorCode::Forbidden,

@@ -23,7 +23,7 @@ use crate::transport::sse::mailbox::{self, FRAMES_MAX};
 /// Bytes of a body beside one frame of the largest size.
 const ENVELOPE_BYTES: usize = 1024;
 
-/// Longest wait for the gateway with the stream. It answers within a millisecond, or is gone.
+/// Longest wait for the gateway with the event stream. It answers within a millisecond, or is gone.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
@@ -49,6 +49,7 @@ async fn take(peers: &PeerContext, body: Body) -> Result<u64, Refusal> {
     let read = Deadline::after(limits.write_stall)
         .limit(to_bytes(body, bytes_max))
         .await;
+
     let late = |_| {
         refusal(
             StatusCode::REQUEST_TIMEOUT,
@@ -59,6 +60,7 @@ async fn take(peers: &PeerContext, body: Body) -> Result<u64, Refusal> {
     };
     let large = |_| too_large(peers, &format!("a post has at most {bytes_max} bytes"));
     let (gateway, post) = parse(&read.map_err(late)?.map_err(large)?)?;
+
     match forward(peers, &gateway, post).await {
         Some(PostOutcome::Taken { next }) => Ok(next),
         Some(PostOutcome::Early { next }) => {
@@ -80,7 +82,7 @@ async fn take(peers: &PeerContext, body: Body) -> Result<u64, Refusal> {
     }
 }
 
-/// Returns the name of the gateway with the stream, and the post for it.
+/// Returns the name of the gateway with the event stream, and the post for it.
 fn parse(body: &[u8]) -> Result<(String, ClientPost), Refusal> {
     let bad = |why: &str| refusal(StatusCode::BAD_REQUEST, ErrorCode::BadRequest, why);
     let PostBody {
@@ -94,6 +96,7 @@ fn parse(body: &[u8]) -> Result<(String, ClientPost), Refusal> {
             "a post is a JSON object with \"secret\", \"first\" and \"frames\": {cause}"
         ))
     })?;
+
     let frames = frames.unwrap_or_default();
     let first = match first {
         _ if frames.is_empty() && close.is_none() => 0,
@@ -105,6 +108,7 @@ fn parse(body: &[u8]) -> Result<(String, ClientPost), Refusal> {
             ));
         }
     };
+
     if frames.len() > FRAMES_MAX {
         let why = format!("a post has at most {FRAMES_MAX} frames");
         return Err(refusal(
@@ -116,17 +120,16 @@ fn parse(body: &[u8]) -> Result<(String, ClientPost), Refusal> {
     if close.is_some_and(|code| !(1000..5000).contains(&code)) {
         return Err(bad("\"close\" is a close code from 1000 to 4999"));
     }
+
     let (key, gateway) = mailbox::read_secret(&secret).ok_or_else(gone)?;
     let frames = frames.iter().map(|frame| frame.get().to_owned()).collect();
-    Ok((
-        gateway,
-        ClientPost {
-            key,
-            first,
-            frames,
-            close,
-        },
-    ))
+    let post = ClientPost {
+        key,
+        first,
+        frames,
+        close,
+    };
+    Ok((gateway, post))
 }
 
 /// Passes a post to its gateway. `None` if the outcome is unknown.
@@ -134,6 +137,7 @@ async fn forward(peers: &PeerContext, gateway: &str, post: ClientPost) -> Option
     if gateway == peers.settings.id {
         return Some(peers.mailboxes.post(post, &peers.settings.clients));
     }
+
     let find = || {
         peers
             .replica
@@ -150,6 +154,7 @@ async fn forward(peers: &PeerContext, gateway: &str, post: ClientPost) -> Option
             .ok()?
             .ok()?;
     }
+
     let Some((epoch, session, _)) = find() else {
         return Some(PostOutcome::Gone);
     };
@@ -172,6 +177,9 @@ fn gone() -> Refusal {
 }
 
 fn too_large(peers: &PeerContext, why: &str) -> Refusal {
-    peers.common.metrics.limit_exceeded("frame_bytes_max");
+    peers
+        .connection_context
+        .metrics
+        .limit_exceeded("frame_bytes_max");
     refusal(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::TooLarge, why)
 }

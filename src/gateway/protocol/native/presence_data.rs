@@ -6,20 +6,14 @@ use std::sync::Arc;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Batch, Op, OpOutcome};
 use switchboard_push::view::View;
-use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::client::ServerFrame;
 use switchboard_wire::peer::{Answer, PRESENCE_META_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
 
+use super::requests::StatusRequest;
 use super::{Native, json_frames};
 use crate::connection::handle::Handle;
 use crate::connection::reply::{SubscriptionError, answer_frame};
-
-/// Request of a client to set its status, or to clear it.
-#[derive(Debug, PartialEq)]
-pub(super) struct StatusRequest {
-    pub(super) id: Option<RawValueEq>,
-    pub(super) status: Option<Arc<str>>,
-}
 
 /// Handles a request. Returns the answer, if the request gets one.
 pub(super) fn set_status(
@@ -27,12 +21,11 @@ pub(super) fn set_status(
     handle: &Handle,
     request: StatusRequest,
 ) -> Option<ServerFrame> {
-    let (StatusRequest { id, status }, driver) = (request, &native.driver);
-    if let Some(bytes) = status
-        .as_deref()
-        .map(str::len)
-        .filter(|bytes| *bytes > PRESENCE_META_BYTES_MAX)
-    {
+    let StatusRequest { id, status } = request;
+    let driver = &native.driver;
+
+    let bytes = status.as_deref().map_or(0, str::len);
+    if bytes > PRESENCE_META_BYTES_MAX {
         let why =
             format!("\"data\" has {bytes} bytes; a status has at most {PRESENCE_META_BYTES_MAX}");
         return Some(json_frames::error(
@@ -44,6 +37,7 @@ pub(super) fn set_status(
     if handle.grant().is_none() {
         return answer_frame(id.map(|id| id.0), Err(SubscriptionError::too_early()));
     }
+
     driver
         .table()
         .change_profile(handle.serial(), |profile| profile.status = status.clone());
@@ -58,16 +52,13 @@ pub(super) async fn take_meta(
     handle: &Handle,
     meta: Arc<str>,
 ) -> Option<ServerFrame> {
-    let (table, serial) = (native.driver.table(), handle.serial());
-    if table
-        .profile(serial)
-        .token_meta
-        .as_ref()
-        .or(handle.client.meta.as_ref())
-        == Some(&meta)
-    {
+    let table = native.driver.table();
+    let serial = handle.serial();
+    let token_meta = table.profile(serial).token_meta;
+    if token_meta.as_ref().or(handle.client.meta.as_ref()) == Some(&meta) {
         return None;
     }
+
     let ops = vec![Op::Meta {
         serial,
         meta: Arc::clone(&meta),
@@ -81,6 +72,7 @@ pub(super) async fn take_meta(
     let answer = Deadline::after(native.driver.limits().commit_wait)
         .limit(native.backend.ask(request))
         .await;
+
     if let Ok(Ok(Answer::Batch(Ok(done)))) = answer
         && let Some(OpOutcome::MetaSet { .. }) = done.ops.first()
     {
@@ -89,6 +81,7 @@ pub(super) async fn take_meta(
         });
         return None;
     }
+
     let why =
         "the directory has not confirmed the `meta` of the new token; the next refresh tries again";
     Some(json_frames::refusal(None, "unavailable", why, true))

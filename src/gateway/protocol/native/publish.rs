@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::Deserialize;
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::to_raw_value;
 use switchboard_api::app_metrics;
 use switchboard_api::pusher::events::QUEUE_TIMEOUT_MS;
 use switchboard_api::token_bucket::TokenBucket;
@@ -12,11 +11,12 @@ use switchboard_directory::limits::{NAME_BYTES_MAX, is_optional_name};
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::{PushRefused, PushRequest, PushResult, Target};
 use switchboard_runtime::random;
-use switchboard_wire::client::{ClientFrame, RawValueEq, ServerFrame};
+use switchboard_wire::client::{RawValueEq, ServerFrame};
 use switchboard_wire::delivery::{Message, Payload};
 use switchboard_wire::peer::Ack;
 
 use super::Native;
+use super::requests::PublishRequest;
 use super::subscribe::bad_topic;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Notice, SubscriptionError, answer_frame};
@@ -31,48 +31,7 @@ const PER_SECOND: u32 = 50;
 /// Messages of a connection at once.
 const BURST: u32 = 100;
 
-/// Request to publish a message.
-#[derive(Debug, PartialEq)]
-pub(super) struct PublishRequest {
-    pub(super) id: Option<RawValueEq>,
-    topic: String,
-    event: Option<String>,
-    data: String,
-    is_volatile: bool,
-}
-
 impl PublishRequest {
-    /// Reads a `publish` frame from its text and its known fields. The error names the wrong field.
-    pub(super) fn read(text: &str, frame: &ClientFrame<'_>) -> Result<Self, String> {
-        /// The released [`ClientFrame`] has no place for these.
-        #[derive(Deserialize)]
-        struct Fields<'a> {
-            #[serde(borrow)]
-            topic: Option<&'a RawValue>,
-            #[serde(borrow)]
-            volatile: Option<&'a RawValue>,
-        }
-        fn parse<'a, T: Deserialize<'a>>(
-            field: Option<&'a RawValue>,
-            expected: &str,
-        ) -> Result<Option<T>, String> {
-            field
-                .map(|json| serde_json::from_str(json.get()))
-                .transpose()
-                .map_err(|_| expected.to_owned())
-        }
-        let Fields { topic, volatile } =
-            serde_json::from_str(text).map_err(|_| "a frame has each field once")?;
-        Ok(Self {
-            id: frame.id.map(|id| RawValueEq(id.to_owned())),
-            topic: parse(topic, "\"topic\" is a text")?
-                .ok_or("the frame names no \"topic\"; it takes exactly one")?,
-            event: parse(frame.event, "\"event\" is a text")?,
-            data: frame.data.map_or("null", RawValue::get).to_owned(),
-            is_volatile: parse(volatile, "\"volatile\" is true or false")?.unwrap_or_default(),
-        })
-    }
-
     /// Push from this connection of a user.
     fn into_push(self, user: &str, connection: ConnectionId) -> PushRequest {
         let topic = scope::stored(scope::app_of(user), &self.topic);
@@ -89,6 +48,7 @@ impl PublishRequest {
             is_volatile: self.is_volatile,
             ..Message::default()
         };
+
         PushRequest {
             except: [connection].into(),
             ..PushRequest::new(Target::Topic(topic), message)
@@ -118,10 +78,10 @@ impl Publisher {
         request: PublishRequest,
     ) -> Option<ServerFrame> {
         let id = request.id.clone();
-        answer_frame(
-            id.map(|id| id.0),
-            Err(self.send(native, handle, request).err()?),
-        )
+        match self.send(native, handle, request) {
+            Ok(()) => None,
+            Err(error) => answer_frame(id.map(|id| id.0), Err(error)),
+        }
     }
 
     fn send(
@@ -130,8 +90,10 @@ impl Publisher {
         handle: &Handle,
         mut request: PublishRequest,
     ) -> Result<(), SubscriptionError> {
-        let (driver, user) = (&native.driver, &handle.client.user);
+        let driver = &native.driver;
+        let user = &handle.client.user;
         check(handle, &request)?;
+
         let bytes = request.data.len();
         if bytes > DATA_BYTES_MAX {
             driver.metrics().limit_exceeded("publish_bytes");
@@ -144,8 +106,9 @@ impl Publisher {
             let why = format!(
                 "a client publishes at most {PER_SECOND} messages per second, and {BURST} at once"
             );
-            return Err(SubscriptionError::for_now("rate_limited", &why));
+            return Err(SubscriptionError::temporary("rate_limited", &why));
         }
+
         let epoch = handle
             .grant()
             .ok_or_else(SubscriptionError::too_early)?
@@ -158,16 +121,18 @@ impl Publisher {
                 serial: handle.serial(),
             },
         );
+
         let on_result = move |handle: &Handle, result| {
-            answer(id, result)
-                .into_iter()
-                .for_each(|frame| handle.notice(Notice::Frame(frame.to_json().into())));
+            if let Some(frame) = answer(id, result) {
+                handle.notice(Notice::Frame(frame.to_json().into()));
+            }
         };
         if !self.events.add(&driver.tasks, push, Box::new(on_result)) {
             driver.metrics().limit_exceeded("open_publishes");
             let why = "too many messages of this connection are under way";
-            return Err(SubscriptionError::for_now("overloaded", why));
+            return Err(SubscriptionError::temporary("overloaded", why));
         }
+
         if let Some(app) = scope::app_of(user) {
             app_metrics::events(driver.metrics().process(), &app.into(), "client", 1);
         }
@@ -215,10 +180,11 @@ fn answer(id: Option<RawValueEq>, result: Option<PushResult>) -> Option<ServerFr
             let why = "the gateways of this topic can't be found or reached now; some subscribers may have the message";
             return answer_frame(
                 id.map(|id| id.0),
-                Err(SubscriptionError::for_now("unavailable", why)),
+                Err(SubscriptionError::temporary("unavailable", why)),
             );
         }
     };
+
     let data = (failed > 0)
         .then(|| to_raw_value(&json!({ "failed": failed })).expect("a number has a JSON form"));
     id.map(|id| ServerFrame::Ok {

@@ -16,10 +16,10 @@ use crate::connection::decisions::take_unknown_topics;
 use crate::connection::handle::Handle;
 use crate::peers::context::PeerContext;
 use crate::recovery::cursors::{
-    Check, Finding, INBOX, NoticeKind, Opening, Place, Start, StreamNotice,
+    Check, CheckResult, INBOX, NoticeKind, Place, Start, StreamNotice, StreamOpening,
 };
 use crate::recovery::resume::ResumableClient;
-use crate::recovery::streams::Streams;
+use crate::recovery::streams::StoredStreams;
 use crate::transport::labels::StreamKey;
 use crate::transport::sse::event_id::EventId;
 
@@ -27,40 +27,51 @@ use crate::transport::sse::event_id::EventId;
 const CHECKS_MAX: usize = 16;
 
 /// Question of a cursor with its answer.
-pub(super) type Answered = Box<(Check, Finding)>;
+pub(super) struct AnsweredCheck {
+    check: Check,
+    finding: CheckResult,
+}
 
 /// Checks that are under way. An idle client has none, and no memory for them.
 #[derive(Default)]
-pub(super) struct Checks(Option<Box<FuturesUnordered<BoxFuture<'static, Answered>>>>);
+pub(super) struct Checks(Option<Box<FuturesUnordered<BoxFuture<'static, Box<AnsweredCheck>>>>>);
 
 impl Checks {
     /// Begins the checks that are due. Ready with an answer when the socket has taken the messages
     /// of the one before.
     pub(super) fn poll(
         &mut self,
-        streams: &Arc<Streams>,
+        streams: &Arc<StoredStreams>,
         handle: &Arc<Handle>,
         cx: &mut Context<'_>,
-    ) -> Poll<Answered> {
+    ) -> Poll<Box<AnsweredCheck>> {
         while self
             .0
             .as_ref()
             .is_none_or(|running| running.len() < CHECKS_MAX)
             && let Some(check) = handle.next_check()
         {
-            let (streams, handle) = (Arc::clone(streams), Arc::clone(handle));
+            let streams = Arc::clone(streams);
+            let handle = Arc::clone(handle);
             self.0.get_or_insert_default().push(Box::pin(async move {
                 let finding = streams.answer(&handle, &check).await;
-                Box::new((check, finding))
+                Box::new(AnsweredCheck { check, finding })
             }));
         }
-        let Some(running) = self.0.as_mut().filter(|_| !handle.is_catching_up()) else {
+
+        let Some(running) = &mut self.0 else {
             return Poll::Pending;
         };
+        if handle.is_catching_up() {
+            return Poll::Pending;
+        }
+
         let Poll::Ready(Some(answered)) = running.poll_next_unpin(cx) else {
             return Poll::Pending;
         };
-        self.0.take_if(|running| running.is_empty());
+        if running.is_empty() {
+            self.0 = None;
+        }
         Poll::Ready(answered)
     }
 }
@@ -69,24 +80,25 @@ impl Checks {
 pub(super) fn apply(
     peers: &PeerContext,
     handle: &Handle,
-    (check, finding): (Check, Finding),
+    AnsweredCheck { check, finding }: AnsweredCheck,
 ) -> Vec<StreamNotice> {
     // A service may have unsubscribed the client during the read.
     let finding = if peers.streams.is_subscribed(handle, &check.name) {
         finding
     } else {
-        Finding::Left
+        CheckResult::Left
     };
-    if let Finding::Messages(messages, _) = &finding {
+    if let CheckResult::Messages(messages, _) = &finding {
         peers
-            .common
+            .connection_context
             .metrics
             .recovered(messages.iter().filter(|(_, is_meant)| *is_meant).count());
     }
+
     let notices = handle.apply(&check, finding);
     for notice in &notices {
         if let NoticeKind::Gap(reason) = notice.kind {
-            peers.common.metrics.stream_gap(reason.word());
+            peers.connection_context.metrics.stream_gap(reason.word());
         }
     }
     notices
@@ -94,7 +106,7 @@ pub(super) fn apply(
 
 /// Streams that a client has had before this connection.
 #[derive(Debug)]
-pub(super) enum Past {
+pub(super) enum PastStreams {
     /// The client is new.
     Nothing,
     /// The inbox, and the topics with these stored names.
@@ -103,12 +115,13 @@ pub(super) enum Past {
     Unknown,
 }
 
-impl Past {
+impl PastStreams {
     /// Past of a client that resumes a connection.
     pub(super) fn of(earlier: &mut ResumableClient) -> Self {
         if take_unknown_topics(&mut earlier.decisions) {
             return Self::Unknown;
         }
+
         let decided = |wanted| {
             earlier
                 .decisions
@@ -144,13 +157,15 @@ impl Past {
 /// Begins the streams of a new connection. A stream that the client may have had begins at its
 /// position, or with a gap.
 pub(super) async fn begin(
-    streams: &Streams,
+    streams: &StoredStreams,
     handle: &Handle,
     request: &RecoveryRequest,
-    (topics, past): (&[Arc<str>], &Past),
+    topics: &[Arc<str>],
+    past: &PastStreams,
     id: Option<&mut EventId>,
 ) {
     handle.follow_all_streams();
+
     let start = |start, had_it| {
         if had_it {
             request.on_return(start)
@@ -167,15 +182,20 @@ pub(super) async fn begin(
     });
     let of_inbox = (
         INBOX.into(),
-        start(request.start_of_inbox(), !matches!(past, Past::Nothing)),
+        start(
+            request.start_of_inbox(),
+            !matches!(past, PastStreams::Nothing),
+        ),
     );
     let openings = streams
         .openings(handle, of_topics.chain([of_inbox]).collect())
         .await;
+
     keep_spare_positions(handle, request, topics, id.as_deref());
+
     // With these places in the id of its `welcome`, a client that leaves at once needs no gap.
     if let Some(id) = id {
-        for Opening { name, place, .. } in &openings {
+        for StreamOpening { name, place, .. } in &openings {
             if let Place::At(position) = place {
                 id.set_position(
                     StreamKey::of(Some(&**name).filter(|name| *name != INBOX)),
@@ -184,6 +204,7 @@ pub(super) async fn begin(
             }
         }
     }
+
     handle.open_first_streams(openings);
 }
 
@@ -200,6 +221,7 @@ fn keep_spare_positions(
     let mut spare: Vec<_> = named
         .chain(id.into_iter().flat_map(EventId::positions).copied())
         .collect();
+
     let decisions = handle.decisions();
     let ended = decisions
         .iter()
@@ -210,6 +232,7 @@ fn keep_spare_positions(
         .map(|topic| StreamKey::of(Some(scope::bare(topic))));
     let settled: Vec<_> = settled.chain([StreamKey::INBOX]).collect();
     spare.retain(|(key, _)| !settled.contains(key));
+
     if !spare.is_empty() {
         spare.shrink_to_fit();
         handle.keep_spare_positions(spare);
@@ -219,20 +242,24 @@ fn keep_spare_positions(
 /// Finds the places at which the topics of a `subscribe` frame begin. A stream that the client
 /// follows already goes on, unless the frame names a start.
 pub(super) async fn openings(
-    streams: &Streams,
+    streams: &StoredStreams,
     handle: &Handle,
     request: &RecoveryRequest,
     topics: &[Arc<str>],
-) -> Vec<Opening> {
+) -> Vec<StreamOpening> {
     let is_plain = !request.names_a_start && !handle.follows_all_streams();
     if is_plain || topics.len() > handle.subscriptions_max() {
         return Vec::new();
     }
+
     let start = |topic: &Arc<str>| {
         let name = scope::bare(topic);
         let start = match (request.start_of_topic(name), request.returning) {
             (Start::Now, _) if streams.is_subscribed(handle, name) => {
-                (!handle.follows_stream(name)).then_some(Start::AfterGap(None))?
+                if handle.follows_stream(name) {
+                    return None;
+                }
+                Start::AfterGap(None)
             }
             (Start::Now, None) => handle.usual_start(topic),
             (Start::Now, Some(true)) => handle.usual_start(topic).on_return(),
@@ -241,19 +268,14 @@ pub(super) async fn openings(
         };
         Some((name.into(), start))
     };
+
     streams
         .openings(handle, topics.iter().filter_map(start).collect())
         .await
 }
 
 /// Encodes the frame `synced`, `gap` or `position`.
-pub(super) fn frame(
-    StreamNotice {
-        topic,
-        position,
-        kind,
-    }: &StreamNotice,
-) -> String {
+pub(super) fn frame(notice: &StreamNotice) -> String {
     #[derive(Serialize)]
     struct Frame<'a> {
         r#type: &'static str,
@@ -266,19 +288,17 @@ pub(super) fn frame(
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<&'static str>,
     }
-    let (r#type, recovered, reason) = match *kind {
+
+    let (r#type, recovered, reason) = match notice.kind {
         NoticeKind::Synced { recovered } => ("synced", Some(recovered), None),
         NoticeKind::Gap(reason) => ("gap", None, Some(reason.word())),
         NoticeKind::Moved => ("position", None, None),
     };
-    let (topic, position) = (
-        topic.as_deref(),
-        position.map(|position| position.to_string()),
-    );
+
     serde_json::to_string(&Frame {
         r#type,
-        topic,
-        position,
+        topic: notice.topic.as_deref(),
+        position: notice.position.map(|position| position.to_string()),
         recovered,
         reason,
     })

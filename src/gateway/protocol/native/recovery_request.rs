@@ -33,6 +33,7 @@ impl RecoveryRequest {
     pub(crate) fn take(&mut self, name: &str, value: &str) {
         let value = value.trim();
         self.names_a_start |= matches!(name, "since" | "last");
+
         match name {
             _ if value.is_empty() => {}
             "recover" => self.recover = Some(is_true(value)),
@@ -51,6 +52,7 @@ impl RecoveryRequest {
     /// Reads the fields of a `connect` or `subscribe` frame.
     pub(crate) fn of_frame(text: &str) -> Self {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
+
         let mut request = Self::default();
         for name in [
             "recover",
@@ -60,10 +62,10 @@ impl RecoveryRequest {
             "since",
             "last",
         ] {
-            match fields
+            let value = fields
                 .get(name)
-                .and_then(|value| serde_json::from_str(value.get()).ok())
-            {
+                .and_then(|value| serde_json::from_str(value.get()).ok());
+            match value {
                 Some(Value::Object(positions)) if name == "since" => {
                     request.names_a_start = true;
                     let named = positions
@@ -132,13 +134,8 @@ impl RecoveryRequest {
     }
 
     pub(crate) fn start_of_topic(&self, topic: &str) -> Start {
-        start(
-            self.since
-                .get(topic)
-                .or_else(|| self.since.get(""))
-                .copied(),
-            self.last,
-        )
+        let since = self.since.get(topic).or_else(|| self.since.get(""));
+        start(since.copied(), self.last)
     }
 }
 

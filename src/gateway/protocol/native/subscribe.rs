@@ -11,10 +11,10 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
-use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::client::ServerFrame;
 use switchboard_wire::peer::TopicDecision;
 
-use super::recovery_request::RecoveryRequest;
+use super::requests::SubscriptionRequest;
 use super::{Native, credentials, json_frames, recovery};
 use crate::admission::authenticator::Authenticator;
 use crate::connection::handle::Handle;
@@ -26,21 +26,6 @@ use crate::recovery::resume::ResumableClient;
 use crate::session::requests::submit;
 use crate::session::subscription::{Requester, UnconfirmedSubscription};
 use crate::upstream::AdmissionErrorKind;
-
-/// Request of a client to start or end subscriptions.
-#[derive(Debug, PartialEq)]
-pub(crate) struct SubscriptionRequest {
-    pub(crate) id: Option<RawValueEq>,
-    /// `true` for `subscribe`, `false` for `unsubscribe`.
-    pub(crate) begins: bool,
-    pub(crate) topics: Vec<String>,
-    /// Whether to show the other subscribers to the client.
-    pub(crate) presence: bool,
-    /// Token for topics that the one of the connection does not allow.
-    pub(crate) token: Option<String>,
-    /// Places at which the stored messages of the topics begin.
-    pub(crate) recovery: Box<RecoveryRequest>,
-}
 
 /// Handles a request of a client. Returns `None` if the answer follows later.
 pub(crate) async fn take(
@@ -56,11 +41,13 @@ pub(crate) async fn take(
         token,
         recovery,
     } = request;
-    let (context, id) = (&native.driver.peers, id.map(|id| id.0));
+    let context = &native.driver.peers;
+    let id = id.map(|id| id.0);
     let topics = match names(handle, topics) {
         Ok(topics) => topics,
         Err(why) => return answer_frame(id, Err(why)),
     };
+
     if !begins {
         context
             .table
@@ -71,6 +58,7 @@ pub(crate) async fn take(
         handle.end_presence(&topics);
         return answer_frame(id, Ok(context.replica.revision()));
     }
+
     let beyond: Vec<_> = topics
         .iter()
         .filter(|topic| !handle.may_subscribe(topic))
@@ -87,6 +75,7 @@ pub(crate) async fn take(
     {
         return refusal;
     }
+
     let shown = if presence { &topics[..] } else { &[] };
     let Some(places) = shown
         .iter()
@@ -95,6 +84,7 @@ pub(crate) async fn take(
     else {
         return answer_frame(id, Err(SubscriptionError::too_much_presence()));
     };
+
     let openings = recovery::openings(&context.streams, handle, &recovery, &topics).await;
     let mut subscribe = match UnconfirmedSubscription::enter(
         &context.table,
@@ -108,6 +98,7 @@ pub(crate) async fn take(
     };
     // This task also writes the pushes, so none passes before its cursor exists.
     subscribe.streams = handle.open_streams(openings);
+
     handle.decide(
         &decided(handle, &subscribe.added, TopicDecision::Unsubscribed),
         None,
@@ -130,7 +121,8 @@ async fn authorize(
         .iter()
         .map(|topic| scope::bare(topic).to_owned())
         .collect();
-    let asks_service = authenticator.admission.is_some() && handle.permissions.asks_on_subscribe();
+    let asks_service =
+        authenticator.auth_service.is_some() && handle.permissions.asks_on_subscribe();
     if !refused.is_empty() && (token.is_some() || asks_service) {
         match credentials::check_while_open(authenticator, handle, token, &refused)
             .await
@@ -138,7 +130,7 @@ async fn authorize(
         {
             Ok(grant) => refused.retain(|topic| !grant.rights.may_subscribe(topic)),
             // The client has shown no credentials, so only the topic can be wrong.
-            Err(denied) if token.is_none() && denied.kind != AdmissionErrorKind::ForNow => {}
+            Err(denied) if token.is_none() && denied.kind != AdmissionErrorKind::Temporary => {}
             Err(denied) if token.is_none() => {
                 return Err(Some(json_frames::refusal(
                     id,
@@ -150,6 +142,7 @@ async fn authorize(
             Err(denied) => return Err(Some(credentials::refusal(id, &denied))),
         }
     }
+
     match refused.first() {
         Some(topic) => Err(answer_frame(
             id.map(RawValue::to_owned),
@@ -175,6 +168,7 @@ pub(super) fn standing_decisions(context: &PeerContext, handle: &Handle) -> [Top
     let mut subscribed = decided(handle, &topics, TopicDecision::Subscribed);
     subscribed.retain(|topic| context.table.subscriptions().has(handle.serial(), topic));
     let unsubscribed = decided(handle, &topics, TopicDecision::Unsubscribed);
+
     [
         TopicChanges {
             begins: true,
@@ -208,25 +202,22 @@ pub(super) fn initial_topics(
     id: Option<Box<RawValue>>,
     topics: Vec<String>,
 ) -> Vec<Arc<str>> {
-    let max = handle.subscriptions_max();
-    let fits = |topics: Vec<Arc<str>>| match topics.len() {
-        count if count > max => Err(SubscriptionError::too_many(handle)),
-        _ => Ok(topics),
-    };
     if topics.is_empty() {
         return Vec::new();
     }
-    let wanted = |mut topics: Vec<Arc<str>>| {
+
+    let checked = names(handle, topics).and_then(|mut topics| {
         topics.retain(|topic| handle.decision(topic) != Some(TopicDecision::Unsubscribed));
         allowed(handle, topics)
+    });
+    let why = match checked {
+        Ok(topics) if topics.len() <= handle.subscriptions_max() => return topics,
+        Ok(_) => SubscriptionError::too_many(handle.note_subscription_limit()),
+        Err(why) => why,
     };
-    names(handle, topics)
-        .and_then(wanted)
-        .and_then(fits)
-        .unwrap_or_else(|why| {
-            handle.reply(Reply::Refusal(id, why));
-            Vec::new()
-        })
+
+    handle.reply(Reply::Refusal(id, why));
+    Vec::new()
 }
 
 /// Adds the topics of the earlier connection, and those of services. The client receives an error
@@ -249,6 +240,7 @@ pub(crate) fn restore_topics(
     before.retain(|topic| {
         !topics.contains(topic) && handle.decision(topic) != Some(TopicDecision::Unsubscribed)
     });
+
     for topic in before {
         match allowed(handle, vec![topic]) {
             Ok(allowed) => topics.extend(allowed),
@@ -267,6 +259,7 @@ fn names(handle: &Handle, topics: Vec<String>) -> Result<Vec<Arc<str>>, Subscrip
             "the frame names no topics",
         ));
     }
+
     let app = scope::app_of(&handle.client.user);
     if !topics.iter().all(|topic| scope::is_topic(app, topic)) {
         return Err(SubscriptionError::new(
@@ -274,6 +267,7 @@ fn names(handle: &Handle, topics: Vec<String>) -> Result<Vec<Arc<str>>, Subscrip
             bad_topic(scope::topic_bytes_max(app)),
         ));
     }
+
     let mut names: Vec<Arc<str>> = topics
         .into_iter()
         .map(|topic| scope::stored(app, &topic))

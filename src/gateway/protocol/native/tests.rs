@@ -1,9 +1,9 @@
 //! Tests of client sockets over real TCP, with an in-memory directory behind the registrar.
 
 mod admission;
+mod auth_service;
 mod deliver;
 mod drain;
-mod entrance;
 mod event_source;
 mod limits;
 mod link;
@@ -41,7 +41,7 @@ use crate::admission::authenticator::Authenticator;
 use crate::delivery::Deliveries;
 use crate::driver::Driver;
 use crate::lease::Lease;
-use crate::lifecycle::{backend, deliveries, look_after};
+use crate::lifecycle::{backend, deliveries, run_timers};
 use crate::metrics::GatewayMetrics;
 use crate::peers::context::PeerContext;
 use crate::recovery::resume::report_late_broadcasts;
@@ -58,7 +58,7 @@ use switchboard_test_support::patience;
 struct Bench {
     driver: Arc<Driver>,
     native: Arc<Native>,
-    ours: Arc<DirectoryEventHandler>,
+    event_handler: Arc<DirectoryEventHandler>,
     world: TestDirectory,
     deliveries: Arc<Deliveries>,
     address: SocketAddr,
@@ -88,7 +88,8 @@ impl Bench {
         let settings = Arc::new(settings);
         let world = TestDirectory::new(1);
         let metrics = GatewayMetrics::new("test");
-        let (table, lease) = (Arc::<ConnectionTable>::default(), Arc::<Lease>::default());
+        let table = Arc::<ConnectionTable>::default();
+        let lease = Arc::<Lease>::default();
         let replica = Arc::new(Replica::alone(ReplicaMode::Full));
         let (commands, commands_out) = mpsc::channel(1000);
         let (session, session_out) = watch::channel(None);
@@ -97,12 +98,12 @@ impl Bench {
             session: session_out,
             fenced: watch::channel(0).0,
         };
-        let ours = Arc::new(DirectoryEventHandler::new(
+        let event_handler = Arc::new(DirectoryEventHandler::new(
             Arc::clone(&table),
             Arc::clone(&lease),
             commands.clone(),
         ));
-        world.watched_by(Some(Arc::clone(&ours)));
+        world.watched_by(Some(Arc::clone(&event_handler)));
         let queries = QueryLinks::for_questions("test", "a test", Routes::new("test", "a test"));
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
         let peers = PeerContext::new(
@@ -145,7 +146,7 @@ impl Bench {
         let mut tasks = JoinSet::new();
         let never = CancellationToken::new;
         tasks.spawn(registrar.run(never()));
-        tasks.spawn(look_after(Arc::clone(&driver), never()));
+        tasks.spawn(run_timers(Arc::clone(&driver), never()));
         tasks.spawn(report_late_broadcasts(Arc::clone(&driver.peers), never()));
         tasks.spawn(Arc::clone(&native.authenticator).keep_keys(never()));
         let limits = ServeLimits {
@@ -161,7 +162,7 @@ impl Bench {
         Self {
             driver,
             native,
-            ours,
+            event_handler,
             world,
             deliveries,
             address,
@@ -520,7 +521,7 @@ async fn a_drain_closes_all_clients_and_those_that_are_connecting() {
     let (mut client, _) = bench.welcomed("alice").await;
     let mut arriving = RawClient::open(bench.address, "/ws").await;
     arriving.expect("hello").await;
-    bench.driver.entrance.close_all(CloseCode::Drain);
+    bench.driver.admission.close_all(CloseCode::Drain);
     let goodbye = client.expect_end(4200).await;
     assert_eq!(
         (
@@ -534,7 +535,7 @@ async fn a_drain_closes_all_clients_and_those_that_are_connecting() {
     drop((client, arriving));
     tokio::time::timeout(
         patience(),
-        bench.driver.entrance.connection_limit.all_left(),
+        bench.driver.admission.connection_limit.all_closed(),
     )
     .await
     .unwrap();

@@ -17,7 +17,7 @@ use super::client::{self, OpeningRequest};
 use super::credentials::has_bearer;
 use super::opening::{self, UpgradeQuery};
 use super::{Native, answers, event_source};
-use crate::admission::handshake::{client_address, handshake_key, protocols, switching};
+use crate::admission::handshake::{client_address, handshake_key, protocols, switching_protocols};
 use crate::admission::health;
 use crate::admission::refusal::Refusal;
 use crate::driver::Arrival;
@@ -42,23 +42,27 @@ pub(crate) fn router(native: Arc<Native>) -> Router {
         .route(healthz, get(health::ready))
         .route(readyz, get(health::ready))
         .route(livez, get(health::live))
-        .with_state(driver.entrance.readiness.clone());
+        .with_state(driver.admission.readiness.clone());
+
     if driver.peers.settings.pusher_only {
         let why = "this gateway serves only Pusher clients, which connect at /app/{key}";
         return health.fallback(async move || {
             Refusal::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, why, "not_found").response()
         });
     }
+
     let mut paths = vec![CLIENT_PATH.to_owned()];
     for path in &driver.peers.settings.client_paths {
         if !paths.contains(path) {
             paths.push(path.clone());
         }
     }
-    let of_sockets = paths.iter().filter(|path| *path != event_source::PATH);
-    let upgrades = of_sockets.fold(Router::new(), |routes, path| {
-        routes.route(path, get(upgrade))
-    });
+
+    let mut upgrades = Router::new();
+    for path in paths.iter().filter(|path| *path != event_source::PATH) {
+        upgrades = upgrades.route(path, get(upgrade));
+    }
+
     let state = UpgradeState {
         native,
         paths,
@@ -89,15 +93,17 @@ async fn not_found(State(state): State<Arc<UpgradeState>>) -> Response<Body> {
 /// Serves event streams. `--client-path` may have made their path one of WebSockets, too.
 async fn events(State(state): State<Arc<UpgradeState>>, request: Request) -> Response<Body> {
     let is_shared = state.paths.iter().any(|path| path == event_source::PATH);
-    match is_shared && handshake_key(request.headers()).is_ok() {
-        true => upgrade(State(state), request).await,
-        false => event_source::answer(&state.native, request).await,
+    if is_shared && handshake_key(request.headers()).is_ok() {
+        upgrade(State(state), request).await
+    } else {
+        event_source::answer(&state.native, request).await
     }
 }
 
 async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -> Response<Body> {
     let driver = &state.native.driver;
-    driver.entrance.await_lease().await;
+    driver.admission.await_lease().await;
+
     let admitted = match admit(&state, &request) {
         Ok((mut arrival, accept)) if arrival.request.connect.is_identified() => {
             opening::authenticate(&state.native, &mut arrival.request)
@@ -106,14 +112,17 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
         }
         admitted => admitted,
     };
+
     match admitted {
         Ok((arrival, accept)) => {
-            let (upgraded, native) = (hyper::upgrade::on(&mut request), Arc::clone(&state.native));
+            let upgraded = hyper::upgrade::on(&mut request);
+            let native = Arc::clone(&state.native);
             driver.tasks.run(async move {
                 // The client may disconnect before the upgrade is complete.
                 let Ok(stream) = upgraded.await else { return };
                 let socket = {
-                    let (limits, connect) = (native.driver.limits(), &arrival.request.connect);
+                    let limits = native.driver.limits();
+                    let connect = &arrival.request.connect;
                     let wider = (connect.options.calls && connect.is_identified())
                         .then(|| answers::socket_limits(limits));
                     WebSocket::new(
@@ -139,14 +148,14 @@ fn admit(
 ) -> Result<(Box<Arrival<OpeningRequest>>, Response<Body>), Refusal> {
     let headers = request.headers();
     let key = handshake_key(headers)?;
-    state.native.driver.entrance.check_origin(headers)?;
+    state.native.driver.admission.check_origin(headers)?;
+
     let offered = protocols(headers);
     check_protocols(state, headers, &offered, client_address(request).0)?;
+
     let arrival = opening::admit(&state.native, request, UpgradeQuery::of(request, &offered)?)?;
-    Ok((
-        arrival,
-        switching(&key, offered.contains(&SUBPROTOCOL).then_some(SUBPROTOCOL)),
-    ))
+    let subprotocol = offered.contains(&SUBPROTOCOL).then_some(SUBPROTOCOL);
+    Ok((arrival, switching_protocols(&key, subprotocol)))
 }
 
 /// Refuses a client that offers only unsupported subprotocols. A browser would close the connection
@@ -162,6 +171,7 @@ fn check_protocols(
     if offered.is_empty() || offered.contains(&SUBPROTOCOL) || is_program {
         return Ok(());
     }
+
     if state.unknown_protocol.is_due() {
         tracing::warn!(%address, "a client was refused because it offers subprotocols without {SUBPROTOCOL}");
     }

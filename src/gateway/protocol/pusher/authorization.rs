@@ -43,6 +43,7 @@ impl User {
                 info.len()
             ));
         }
+
         Ok(Self {
             id: user_id(id)?,
             info: info.to_owned(),
@@ -55,13 +56,17 @@ fn user_id(json: &RawValue) -> Result<String, String> {
     let is_text_or_number = json
         .get()
         .starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9'));
-    let id = Some(text_of(json.get()).into_owned()).filter(|id| is_text_or_number && is_user(id));
-    id.ok_or_else(|| format!("Invalid user id: {}, or a number", Invalid::User))
+    let id = text_of(json.get()).into_owned();
+    if !is_text_or_number || !is_user(&id) {
+        return Err(format!("Invalid user id: {}, or a number", Invalid::User));
+    }
+    Ok(id)
 }
 
 /// Checks `key:signature`. The error shows the start of the signed text, which holds no secret.
 fn check(app: &App, text: &str, auth: &str) -> Result<(), String> {
     check_secret(app)?;
+
     match auth.split_once(':').filter(|(key, _)| **key == *app.key) {
         Some((_, signature)) if is_signed(app, text, signature) => Ok(()),
         Some((_, got)) => Err(format!(
@@ -84,6 +89,7 @@ pub(super) fn sign_in(
         &format!("{socket_id}::user::{}", request.user_data),
         &request.auth,
     )?;
+
     let UserData {
         id,
         user_info,
@@ -104,13 +110,12 @@ pub(super) fn subscription(
     signed_in: Option<&User>,
     request: &Subscribe,
 ) -> Result<Option<Arc<str>>, String> {
-    let (channel, data) = (
-        &*request.channel,
-        request
-            .channel_data
-            .as_deref()
-            .filter(|data| !data.is_empty()),
-    );
+    let channel = &*request.channel;
+    let data = request
+        .channel_data
+        .as_deref()
+        .filter(|data| !data.is_empty());
+
     let kind = match ChannelKind::of(channel)? {
         ChannelKind::Public => return Ok(None),
         ChannelKind::User(id) if signed_in.is_some_and(|user| user.id == id) => return Ok(None),
@@ -121,6 +126,7 @@ pub(super) fn subscription(
         }
         kind => kind,
     };
+
     let text = data.map_or_else(
         || format!("{socket_id}:{channel}"),
         |data| format!("{socket_id}:{channel}:{data}"),
@@ -129,6 +135,7 @@ pub(super) fn subscription(
     if kind != ChannelKind::Presence {
         return Ok(None);
     }
+
     let data: Option<ChannelData> = data.map(|data| parse("channel_data", data)).transpose()?;
     let named = data
         .map(|data| User::new(&data.user_id, data.user_info.as_deref()))
@@ -137,13 +144,12 @@ pub(super) fn subscription(
         .as_ref()
         .or(signed_in)
         .ok_or("A presence channel needs channel_data, or a signed-in user")?;
-    Ok(Some(
-        Membership {
-            app: &app.id,
-            channel,
-            user: &user.id,
-            info: &user.info,
-        }
-        .topic(),
-    ))
+
+    let membership = Membership {
+        app: &app.id,
+        channel,
+        user: &user.id,
+        info: &user.info,
+    };
+    Ok(Some(membership.topic()))
 }

@@ -1,5 +1,5 @@
-//! Close codes. The code decides what the libraries do: 40xx stay
-//! away, 41xx reconnect after a second, 42xx reconnect at once.
+//! Close codes. The code decides what the libraries do: 40xx stay away, 41xx reconnect after a
+//! second, 42xx reconnect at once.
 
 use switchboard_wire::close::CloseCode;
 
@@ -31,6 +31,7 @@ impl Close {
             DisconnectCause::Broken(_) => return Some(Self::Protocol),
             DisconnectCause::Gone(_) | DisconnectCause::Cut(_) => return None,
         };
+
         Some(match (reason.code, reason.number()) {
             _ if !app_exists => Self::UnknownApp,
             (CloseCode::Unauthorized, _) => Self::DisabledApp,

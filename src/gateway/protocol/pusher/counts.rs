@@ -15,19 +15,27 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{Pusher, frames};
-use crate::connection::handle::ClientKind;
+use crate::connection::client_kind::ClientKind;
 use crate::connection::reply::{ChannelFrames, Notice};
 
 /// Interval of the counts, and longest wait for another gateway.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Last count of each topic, with the version of its subscribers at this gateway.
-type Counts = BTreeMap<Arc<str>, (u64, u64)>;
+/// Last count of each topic.
+type Counts = BTreeMap<Arc<str>, TopicCount>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct TopicCount {
+    count: u64,
+    /// Version of the topic's subscribers at this gateway.
+    version: u64,
+}
 
 /// Reports changed counts until `end`.
 pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
     let endless = async {
-        let (mut counts, mut pins) = (Counts::new(), Vec::new());
+        let mut counts = Counts::new();
+        let mut pins = Vec::new();
         loop {
             sleep(random::jittered(EVERY, 0.1)).await;
             counts = count(&pusher, &counts, &mut pins).await;
@@ -38,11 +46,14 @@ pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
 
 /// Counts once. A partial replica holds the channels by their `pins` until the next time.
 async fn count(pusher: &Pusher, before: &Counts, pins: &mut Vec<NameChanges>) -> Counts {
-    let (apps, table, mut counts) = (pusher.backend.apps(), pusher.driver.table(), Counts::new());
+    let apps = pusher.backend.apps();
+    let table = pusher.driver.table();
+    let mut counts = Counts::new();
     if !apps.iter().any(|app| app.settings.subscription_count) {
         pins.clear();
         return counts;
     }
+
     let app_of = |topic: &str| {
         let (app, channel) = scope::split(topic);
         let is_counted = ChannelKind::of(channel).is_ok_and(|kind| kind != ChannelKind::Presence);
@@ -51,44 +62,51 @@ async fn count(pusher: &Pusher, before: &Counts, pins: &mut Vec<NameChanges>) ->
     };
     let mut topics = table.subscriptions().topics();
     topics.retain(|topic| app_of(topic).is_some());
+
     let replica = pusher.driver.replica();
     *pins = topics
         .iter()
         .filter(|_| !replica.holds_all_topics())
         .map(|topic| replica.pin_topic(topic))
         .collect();
-    for (topic, count) in topics
-        .iter()
-        .zip(subscribers(&*pusher.backend, &topics, EVERY).await)
-    {
+
+    let totals = subscribers(&*pusher.backend, &topics, EVERY).await;
+    for (topic, count) in topics.iter().zip(totals) {
         let known = before.get(topic).copied();
         // The count is 0 while the first subscription is on its way.
-        let now = count
-            .filter(|count| *count > 0)
-            .map(|count| (count, table.subscriptions().version(topic)));
-        counts.extend(now.or(known).map(|count| (Arc::clone(topic), count)));
-        let (Some((count, _)), Some(app)) = (now.filter(|_| now != known), app_of(topic)) else {
+        let now = count.filter(|count| *count > 0).map(|count| TopicCount {
+            count,
+            version: table.subscriptions().version(topic),
+        });
+        if let Some(latest) = now.or(known) {
+            counts.insert(Arc::clone(topic), latest);
+        }
+
+        if now == known {
+            continue;
+        }
+        let (Some(TopicCount { count, .. }), Some(app)) = (now, app_of(topic)) else {
             continue;
         };
+
         let frames = vec![frames::subscription_count(scope::bare(topic), count).into()];
         let notice = Notice::Channel(Arc::new(ChannelFrames {
             channel: scope::bare(topic).into(),
             frames,
         }));
-        for handle in table
-            .subscriptions()
-            .of(topic)
-            .from(0)
-            .filter_map(|serial| table.get(serial))
-        {
-            if handle.kind == ClientKind::Pusher {
+        for serial in table.subscriptions().of(topic).iter() {
+            if let Some(handle) = table.get(serial)
+                && handle.kind == ClientKind::Pusher
+            {
                 handle.notice(notice.clone());
             }
         }
-        if known.is_none_or(|(former, _)| former != count) {
+
+        if known.is_none_or(|former| former.count != count) {
             post(pusher, app, topic, count);
         }
     }
+
     counts
 }
 

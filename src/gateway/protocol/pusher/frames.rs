@@ -61,13 +61,26 @@ pub(super) fn error(code: Option<u16>, message: &str) -> String {
     )
 }
 
+/// Cause of a refused subscription.
+#[derive(Clone, Copy)]
+pub(super) enum SubscriptionRefusal {
+    AuthError,
+    LimitReached,
+}
+
 /// Error that pusher-js and Echo hand to the callbacks of a channel.
 pub(super) fn subscription_error(
     channel: &str,
-    (kind, status): (&str, u16),
+    refusal: SubscriptionRefusal,
     message: &str,
 ) -> String {
+    // Types and statuses are those of soketi.
+    let (kind, status) = match refusal {
+        SubscriptionRefusal::AuthError => ("AuthError", 401),
+        SubscriptionRefusal::LimitReached => ("LimitReached", 4100),
+    };
     let data = json!({ "type": kind, "error": message, "status": status });
+
     // A longer name is invalid, and is not worth its memory.
     let channel = &channel[..channel.floor_char_boundary(ECHOED_BYTES_MAX)];
     frame("pusher:subscription_error", Some(channel), data.to_string())
@@ -95,6 +108,7 @@ pub(super) fn subscribed(channel: &str, members: Option<&[Membership<'_>]>) -> S
             members.len()
         )
     });
+
     frame(
         "pusher_internal:subscription_succeeded",
         Some(channel),
@@ -103,18 +117,15 @@ pub(super) fn subscribed(channel: &str, members: Option<&[Membership<'_>]>) -> S
 }
 
 pub(super) fn member(member: &Membership<'_>, is_added: bool) -> String {
-    let (user, channel) = (json!(member.user), Some(member.channel));
-    match is_added {
-        true => frame(
-            "pusher_internal:member_added",
-            channel,
-            format!(r#"{{"user_id":{user},"user_info":{}}}"#, member.info),
-        ),
-        false => frame(
-            "pusher_internal:member_removed",
-            channel,
-            format!(r#"{{"user_id":{user}}}"#),
-        ),
+    let user = json!(member.user);
+    let channel = Some(member.channel);
+
+    if is_added {
+        let data = format!(r#"{{"user_id":{user},"user_info":{}}}"#, member.info);
+        frame("pusher_internal:member_added", channel, data)
+    } else {
+        let data = format!(r#"{{"user_id":{user}}}"#);
+        frame("pusher_internal:member_removed", channel, data)
     }
 }
 
@@ -131,17 +142,14 @@ pub(super) fn cache_miss(channel: &str) -> String {
 }
 
 /// Changes of followed users.
-pub(super) fn watchlist(
-    UserChanges {
-        online, offline, ..
-    }: &UserChanges,
-) -> String {
-    let changes = [("online", online), ("offline", offline)]
+pub(super) fn watchlist(users: &UserChanges) -> String {
+    let changes = [("online", &users.online), ("offline", &users.offline)]
         .into_iter()
         .filter(|(_, users)| !users.is_empty());
     let events: Value = changes
         .map(|(name, users)| json!({ "name": name, "user_ids": users }))
         .collect();
+
     frame(
         "pusher_internal:watchlist_events",
         None,
@@ -156,13 +164,18 @@ pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
     // Only this prefix tells a Pusher client that no service has sent an event.
     let lacks_prefix = message.sender_connection.is_some() && !name.starts_with("client-");
     let prefixed = lacks_prefix.then(|| format!("client-{name}"));
-    let event = Some(prefixed.as_deref().unwrap_or(name)).filter(|event| !is_reserved(event))?;
+    let event = prefixed.as_deref().unwrap_or(name);
+    if is_reserved(event) {
+        return None;
+    }
+
     let text = message.data.text();
     let data = if matches!(message.data, Payload::Json(_)) {
         text_of(&text)
     } else {
         (&*text).into()
     };
+
     let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
     let channel = topic_of(message).or(of_user.as_deref());
     serde_json::to_vec(&Envelope {

@@ -29,7 +29,7 @@ use switchboard_runtime::net::http::Client;
 use crate::driver::Driver;
 use crate::presence::users::UserFollowers;
 use presence::PresenceChannels;
-use webhooks::WebhookSender;
+use webhooks::WebhookQueues;
 
 /// State that all clients of the Pusher protocol share.
 pub(crate) struct Pusher {
@@ -37,7 +37,7 @@ pub(crate) struct Pusher {
     backend: Arc<dyn Backend>,
     pub(crate) presence: PresenceChannels,
     following: Arc<UserFollowers>,
-    webhooks: WebhookSender,
+    webhooks: WebhookQueues,
     /// Value of the label `process` in metrics.
     process: Arc<str>,
 }
@@ -50,13 +50,17 @@ impl Pusher {
     ) -> Arc<Self> {
         let http = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
         let apps = Arc::downgrade(&backend);
-        driver.peers.common.set_request_bytes(Box::new(move |user| {
-            let apps = apps.upgrade()?.apps();
-            Some(request_bytes_max(&apps.get(scope::app_of(user)?)?.settings))
-        }));
+        driver
+            .peers
+            .connection_context
+            .set_request_bytes(Box::new(move |user| {
+                let apps = apps.upgrade()?.apps();
+                Some(request_bytes_max(&apps.get(scope::app_of(user)?)?.settings))
+            }));
+
         Arc::new(Self {
             driver: Arc::clone(driver),
-            webhooks: WebhookSender::new(WebhookPoster::new(Arc::clone(&backend), http)),
+            webhooks: WebhookQueues::new(WebhookPoster::new(Arc::clone(&backend), http)),
             backend,
             presence: PresenceChannels::default(),
             following: Arc::clone(following),

@@ -32,8 +32,11 @@ struct Viewer {
     user: Box<str>,
 }
 
-/// Member, and whether it was added.
-type Change<'a> = (Membership<'a>, bool);
+/// Arrival or departure of a member.
+struct Change<'a> {
+    member: Membership<'a>,
+    is_added: bool,
+}
 
 impl PresenceChannels {
     /// Sends a member the changes of its channel from now on. Returns the confirmation with the
@@ -57,6 +60,7 @@ impl PresenceChannels {
                 .insert(handle.serial(), viewer);
             state.members.clone()
         };
+
         let others = members
             .of_channel(own.app, own.channel)
             .filter(|member| member.user != own.user);
@@ -65,9 +69,9 @@ impl PresenceChannels {
 
     pub(super) fn leave(&self, topic: &str, serial: Serial) {
         let viewers = &mut self.0.lock().viewers;
-        if viewers
-            .get_mut(topic)
-            .is_some_and(|of_topic| of_topic.remove(&serial).is_some() && of_topic.is_empty())
+        if let Some(of_topic) = viewers.get_mut(topic)
+            && of_topic.remove(&serial).is_some()
+            && of_topic.is_empty()
         {
             viewers.remove(topic);
         }
@@ -79,11 +83,12 @@ impl PresenceChannels {
         let mut state = self.0.lock();
         let before = std::mem::replace(&mut state.members, members.clone());
         let Some(changes) = changes else {
-            return state
-                .viewers
-                .iter()
-                .for_each(|(topic, viewers)| tell(viewers, &differences(topic, &before, members)));
+            for (topic, viewers) in &state.viewers {
+                notify_viewers(viewers, &differences(topic, &before, members));
+            }
+            return;
         };
+
         let mut by_topic: BTreeMap<Arc<str>, Vec<Change<'_>>> = BTreeMap::new();
         for change in changes {
             let Some(member) = Membership::of(&change.topic) else {
@@ -92,11 +97,15 @@ impl PresenceChannels {
             by_topic
                 .entry(scope::scoped(member.app, member.channel))
                 .or_default()
-                .push((member, change.is_added));
+                .push(Change {
+                    member,
+                    is_added: change.is_added,
+                });
         }
+
         for (topic, changes) in by_topic {
             if let Some(viewers) = state.viewers.get(&topic) {
-                tell(viewers, &changes);
+                notify_viewers(viewers, &changes);
             }
         }
     }
@@ -108,7 +117,7 @@ fn differences<'a>(topic: &str, before: &'a Members, now: &'a Members) -> Vec<Ch
         let members = one.of_channel(app.unwrap_or_default(), channel);
         members
             .filter(|member| !other.contains(member))
-            .map(move |member| (member, is_added))
+            .map(move |member| Change { member, is_added })
     };
     only_in(before, now, false)
         .chain(only_in(now, before, true))
@@ -117,13 +126,14 @@ fn differences<'a>(topic: &str, before: &'a Members, now: &'a Members) -> Vec<Ch
 
 /// Queues the changes of a channel as one notice. A viewer hears nothing of its own user, who is
 /// absent for the others while this gateway is cut off.
-fn tell(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
-    let Some((Membership { channel, .. }, _)) = changes.first() else {
+fn notify_viewers(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
+    let Some(first) = changes.first() else {
         return;
     };
+
     let of_users: Vec<(_, Arc<str>)> = changes
         .iter()
-        .map(|(member, is_added)| (member.user, frames::member(member, *is_added).into()))
+        .map(|Change { member, is_added }| (member.user, frames::member(member, *is_added).into()))
         .collect();
     let without = |own: Option<&str>| {
         let frames = of_users
@@ -132,14 +142,13 @@ fn tell(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
             .map(|(_, frame)| Arc::clone(frame))
             .collect();
         Notice::Channel(Arc::new(ChannelFrames {
-            channel: (*channel).into(),
+            channel: first.member.channel.into(),
             frames,
         }))
     };
-    let (all, users): (_, BTreeSet<&str>) = (
-        without(None),
-        of_users.iter().map(|(user, _)| *user).collect(),
-    );
+
+    let all = without(None);
+    let users: BTreeSet<&str> = of_users.iter().map(|(user, _)| *user).collect();
     for Viewer { handle, user } in viewers.values() {
         handle.notice(if users.contains(&**user) {
             without(Some(user))
@@ -176,7 +185,7 @@ mod tests {
         let changes = differences(&scope::scoped("a", "room"), &before, &now);
         let changes: Vec<_> = changes
             .iter()
-            .map(|(member, is_added)| (member.user, *is_added))
+            .map(|change| (change.member.user, change.is_added))
             .collect();
         assert_eq!(changes, [("bob", false), ("cy", true)]);
     }

@@ -54,6 +54,7 @@ impl Request {
             data,
         } = from_json(text).map_err(|error| format!("The frame can't be read: {error}"))?;
         let data = text_of(data.map_or("{}", RawValue::get));
+
         Ok(match event.as_str() {
             "pusher:ping" => Self::Ping,
             "pusher:pong" => Self::Pong,
@@ -109,7 +110,8 @@ mod tests {
         ) {
             let data = json!({ "channel": text, "auth": text, "user_data": text });
             let frame = |data| json!({ "event": event, "channel": text, "data": data }).to_string();
-            let (as_string, as_object) = (frame(json!(data.to_string())), frame(data));
+            let as_string = frame(json!(data.to_string()));
+            let as_object = frame(data);
             prop_assert_eq!(Request::read(&as_object).unwrap(), Request::read(&as_string).unwrap());
             prop_assert!(Request::read(&as_object[..as_object.floor_char_boundary(cut)]).is_err());
         }

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use super::close::Close;
 use super::{Pusher, client};
 use crate::admission::connection_limit::ConnectionPermit;
-use crate::admission::handshake::{client_address, handshake_key, switching};
+use crate::admission::handshake::{client_address, handshake_key, switching_protocols};
 use crate::driver::Arrival;
 use crate::transport::{self, Transport};
 
@@ -48,21 +48,16 @@ async fn upgrade(
 ) -> Response<Body> {
     let driver = &state.pusher.driver;
     let accept = match handshake_key(request.headers()) {
-        Ok(key) => switching(&key, None),
+        Ok(key) => switching_protocols(&key, None),
         Err(refusal) => return refusal.response(),
     };
-    let ((address, remote), upgraded) =
-        (client_address(&request), hyper::upgrade::on(&mut request));
+
+    let (address, remote) = client_address(&request);
+    let upgraded = hyper::upgrade::on(&mut request);
     let (parts, _) = request.into_parts();
-    match admit(
-        &state,
-        &key,
-        parts.uri.query().unwrap_or_default(),
-        &parts.headers,
-        address,
-    )
-    .await
-    {
+
+    let query = parts.uri.query().unwrap_or_default();
+    match admit(&state, &key, query, &parts.headers, address).await {
         Ok((app, permit)) => {
             let deadline = Deadline::after(driver.limits().connect_timeout);
             let arrival = Arrival {
@@ -79,49 +74,61 @@ async fn upgrade(
                 Box::new(arrival),
             ));
         }
-        Err((close, result)) => {
+        Err(Rejection { close, result }) => {
             driver.metrics().turned_away(result);
             driver
                 .tasks
                 .run(refuse(Arc::clone(&state), upgraded, close));
         }
     }
+
     accept
 }
 
-/// Makes all checks. The error has the label for the metric.
+/// Refusal of a client after its upgrade.
+struct Rejection {
+    close: Close,
+    /// Label of the metric.
+    result: &'static str,
+}
+
+/// Makes all checks.
 async fn admit(
     state: &UpgradeState,
     key: &str,
     query: &str,
     headers: &HeaderMap,
     address: std::net::IpAddr,
-) -> Result<(Arc<App>, ConnectionPermit), (Close, &'static str)> {
+) -> Result<(Arc<App>, ConnectionPermit), Rejection> {
     let driver = &state.pusher.driver;
-    match query
+    let reject = |close, result| Rejection { close, result };
+
+    let version = query
         .split('&')
-        .find_map(|pair| pair.strip_prefix("protocol="))
-        .map(str::parse::<u32>)
-    {
+        .find_map(|pair| pair.strip_prefix("protocol="));
+    match version.map(str::parse::<u32>) {
         None | Some(Ok(4..=7)) => {}
-        Some(Ok(_)) => return Err((Close::UnsupportedVersion, "protocol")),
-        Some(Err(_)) => return Err((Close::InvalidVersion, "protocol")),
+        Some(Ok(_)) => return Err(reject(Close::UnsupportedVersion, "protocol")),
+        Some(Err(_)) => return Err(reject(Close::InvalidVersion, "protocol")),
     }
+
     driver
-        .entrance
+        .admission
         .check_origin(headers)
-        .map_err(|refusal| (Close::Unauthorized, refusal.result))?;
-    driver.entrance.await_lease().await;
-    let permit = driver.entrance.take_permit(headers, address);
-    let permit = permit.map_err(|refusal| (Close::Capacity, refusal.result))?;
+        .map_err(|refusal| reject(Close::Unauthorized, refusal.result))?;
+
+    driver.admission.await_lease().await;
+    let permit = driver.admission.take_permit(headers, address);
+    let permit = permit.map_err(|refusal| reject(Close::Capacity, refusal.result))?;
     if permit.is_over_limit() {
-        return Err((Close::Capacity, "gateway_full"));
+        return Err(reject(Close::Capacity, "gateway_full"));
     }
+
     match find_app(&*state.pusher.backend, |apps| apps.with_key(key).cloned()).await {
         Ok(Some(app)) if app.settings.enabled => Ok((app, permit)),
-        Ok(Some(_)) => Err((Close::DisabledApp, "forbidden")),
-        Ok(None) => Err((Close::UnknownApp, "unauthorized")),
-        Err(_) => Err((Close::Capacity, "unavailable")),
+        Ok(Some(_)) => Err(reject(Close::DisabledApp, "forbidden")),
+        Ok(None) => Err(reject(Close::UnknownApp, "unauthorized")),
+        Err(_) => Err(reject(Close::Capacity, "unavailable")),
     }
 }
 
@@ -129,6 +136,7 @@ async fn refuse(state: Arc<UpgradeState>, upgraded: OnUpgrade, close: Close) {
     let (Ok(_place), Ok(stream)) = (state.refusals.try_acquire(), upgraded.await) else {
         return;
     };
+
     let limits = state.pusher.driver.limits();
     transport::finish(
         &mut client::socket_on(stream, limits),

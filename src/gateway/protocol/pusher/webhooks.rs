@@ -1,5 +1,5 @@
 //! Webhook events that no log has: client events, cache misses and counts. They wait in the memory
-//! of this gateway, with a courier for each receiver that has any.
+//! of this gateway, with a sender for each receiver that has any.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use tokio::sync::mpsc;
 /// Time after its first attempt at which an event is dropped.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
-/// Maximum size of the events that a courier has not read yet. Further events are dropped.
+/// Maximum size of the events that a sender has not read yet. Further events are dropped.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 
-/// Interval of the checks whether a courier is still needed.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Interval of the checks whether a sender is still needed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Queues by the id of the app and the key of the receiver.
 type Queues = Lock<BTreeMap<(Arc<str>, u64), Queue>>;
@@ -44,14 +44,14 @@ struct Counts {
     open: AtomicU64,
 }
 
-/// Sender of this gateway's events. Dropping it drops the events that wait.
-pub(super) struct WebhookSender {
+/// Queues of this gateway's events. Dropping them drops the events that wait.
+pub(super) struct WebhookQueues {
     poster: Arc<WebhookPoster>,
     queues: Arc<Queues>,
     tasks: TaskSet,
 }
 
-impl WebhookSender {
+impl WebhookQueues {
     pub(super) fn new(poster: Arc<WebhookPoster>) -> Self {
         Self {
             poster,
@@ -67,11 +67,14 @@ impl WebhookSender {
             .iter()
             .filter(|webhook| webhook.wants(event, channel))
             .peekable();
-        let Some(json) = wanting.peek().map(|_| event_json(event, channel, fields)) else {
+        if wanting.peek().is_none() {
             return;
-        };
+        }
+
+        let json = event_json(event, channel, fields);
         for webhook in wanting {
-            let (key, mut queues) = (receiver_key(webhook), self.queues.lock());
+            let key = receiver_key(webhook);
+            let mut queues = self.queues.lock();
             let start = || self.start(AppReceiver::new(&self.poster, app, webhook), key);
             let queue = queues
                 .entry((Arc::clone(&app.id), key))
@@ -87,22 +90,23 @@ impl WebhookSender {
                     .lose(&app.id, 1, "too many events wait for the receiver");
                 continue;
             }
+
             counts.unread_bytes.fetch_add(json.len(), Ordering::Relaxed);
             counts.open.fetch_add(1, Ordering::Relaxed);
-            // The courier lives as long as its queue.
+            // The sending task lives as long as its queue.
             let _ = events.send((channel.into(), json.clone()));
         }
     }
 
     fn start(&self, receiver: AppReceiver, key: u64) -> Queue {
-        let ((sender, events), counts) = (mpsc::unbounded_channel(), Arc::<Counts>::default());
-        let (queues, poster, own) = (
-            Arc::clone(&self.queues),
-            Arc::clone(&self.poster),
-            Arc::clone(&counts),
-        );
+        let (sender, events) = mpsc::unbounded_channel();
+        let counts = Arc::<Counts>::default();
+        let queues = Arc::clone(&self.queues);
+        let poster = Arc::clone(&self.poster);
+        let own = Arc::clone(&counts);
         let app = Arc::clone(&receiver.app);
         let name = (Arc::clone(&app.id), key);
+
         let policy = receiver.policy(GIVE_UP_AFTER);
         let route = |read| MemoryRoute {
             receiver,
@@ -111,11 +115,12 @@ impl WebhookSender {
             counts: Arc::clone(&counts),
             read,
         };
-        let courier = Courier::new(policy, REPORT_EVERY, WebhookReport::default(), route);
+        let delivery = Courier::new(policy, REPORT_EVERY, WebhookReport::default(), route);
+
         let owner = Arc::clone(&app);
         let unneeded = async move {
             loop {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 let present = poster
                     .backend
                     .apps()
@@ -137,12 +142,14 @@ impl WebhookSender {
                 }
             }
         };
+
         self.tasks.run(async move {
             tokio::select! {
-                () = courier.run() => {}
+                () = delivery.run() => {}
                 _ = unneeded => {}
             }
         });
+
         Queue {
             app,
             events: sender,
@@ -168,9 +175,11 @@ impl Route for MemoryRoute {
         let Some((channel, json)) = self.events.recv().await else {
             return std::future::pending().await;
         };
+
         self.counts
             .unread_bytes
             .fetch_sub(json.len(), Ordering::Relaxed);
+
         let place = self.read;
         self.read.revision += 1;
         SourceItem::Event(Some(channel), place, json)

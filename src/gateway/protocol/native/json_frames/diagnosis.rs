@@ -45,27 +45,35 @@ const KINDS: [&str; 12] = [
 /// Fields that accept any JSON value.
 const ANY: [&str; 4] = ["id", "event", "data", "meta"];
 
-/// Name of a field, the expected type in words, and a check for that type.
-type Field = (&'static str, &'static str, fn(&str) -> bool);
+/// Field with a fixed type.
+struct Field {
+    name: &'static str,
+    /// The type in words.
+    expected: &'static str,
+    is_valid: fn(&str) -> bool,
+}
 
 const FIELDS: [Field; 9] = [
-    ("type", "a text", is::<String>),
-    ("seq", "a whole number from 0", is::<Option<u64>>),
-    ("user", "a text", is::<Option<String>>),
-    ("device", "a text", is::<Option<String>>),
-    ("token", "a text", is::<Option<String>>),
-    ("topics", "a list of texts", is::<Option<Vec<String>>>),
-    ("users", "a list of texts", is::<Option<Vec<String>>>),
-    ("presence", "true or false", is::<bool>),
-    (
+    field::<String>("type", "a text"),
+    field::<Option<u64>>("seq", "a whole number from 0"),
+    field::<Option<String>>("user", "a text"),
+    field::<Option<String>>("device", "a text"),
+    field::<Option<String>>("token", "a text"),
+    field::<Option<Vec<String>>>("topics", "a list of texts"),
+    field::<Option<Vec<String>>>("users", "a list of texts"),
+    field::<bool>("presence", "true or false"),
+    field::<Option<ResumeFrom>>(
         "resume",
         "an object with a text \"token\" and a whole number \"seq\"",
-        is::<Option<ResumeFrom>>,
     ),
 ];
 
-fn is<T: DeserializeOwned>(json: &str) -> bool {
-    serde_json::from_str::<T>(json).is_ok()
+const fn field<T: DeserializeOwned>(name: &'static str, expected: &'static str) -> Field {
+    Field {
+        name,
+        expected,
+        is_valid: |json| serde_json::from_str::<T>(json).is_ok(),
+    }
 }
 
 /// Explains why a text is not a valid frame. A JSON object gets an error as its answer, and the
@@ -76,12 +84,15 @@ pub(super) fn explain(text: &str) -> ClientRequest {
         #[serde(borrow, default)]
         id: Option<&'a RawValue>,
     }
-    let (fields, Request { id }) = match fields(text)
-        .and_then(|fields| Ok((fields, serde_json::from_str(text)?)))
-    {
+
+    let read = fields(text).and_then(|fields| Ok((fields, serde_json::from_str(text)?)));
+    let (fields, Request { id }) = match read {
         Ok(read) => read,
-        Err(error) => return ClientRequest::Garbage(format!("a frame is a JSON object: {error}")),
+        Err(error) => {
+            return ClientRequest::Malformed(format!("a frame is a JSON object: {error}"));
+        }
     };
+
     if let Some((name, _)) = fields
         .iter()
         .find(|(name, value)| is_oversized(name, value))
@@ -91,32 +102,39 @@ pub(super) fn explain(text: &str) -> ClientRequest {
         );
         return ClientRequest::Answer(Box::new(error(id, "bad_request", why)));
     }
-    let is_wrong = |(name, _, is_valid): &&Field| {
+
+    let is_wrong = |field: &&Field| {
         fields
-            .get(*name)
-            .is_some_and(|value| !is_valid(value.get()))
+            .get(field.name)
+            .is_some_and(|value| !(field.is_valid)(value.get()))
     };
     let why = match FIELDS.iter().find(is_wrong) {
         // No response contains a part of a token.
-        Some((name, expected, _)) if matches!(*name, "token" | "resume") => {
+        Some(Field { name, expected, .. }) if matches!(*name, "token" | "resume") => {
             format!("{name:?} is {expected}")
         }
-        Some((name, expected, _)) => {
+        Some(Field { name, expected, .. }) => {
             let value: String = fields[*name].get().chars().take(SHOWN_MAX).collect();
             format!("{name:?} is {expected}, not {value}")
         }
         None if fields.contains_key("type") => {
-            return ClientRequest::Garbage(String::from("a frame has each field once"));
+            return ClientRequest::Malformed(String::from("a frame has each field once"));
         }
-        None => format!("the frame has no \"type\"{}", meant(text, "type")),
+        None => format!("the frame has no \"type\"{}", field_hint(text, "type")),
     };
     ClientRequest::Answer(Box::new(error(id, "bad_request", why)))
 }
 
 /// Whether a frame has a field that would take too much memory to parse.
 pub(super) fn has_oversized_field(text: &str) -> bool {
-    text.len() > FIELD_BYTES_MAX
-        && !fields(text).is_ok_and(|all| !all.iter().any(|(name, value)| is_oversized(name, value)))
+    if text.len() <= FIELD_BYTES_MAX {
+        return false;
+    }
+
+    let Ok(fields) = fields(text) else {
+        return true;
+    };
+    fields.iter().any(|(name, value)| is_oversized(name, value))
 }
 
 fn is_oversized(name: &str, value: &RawValue) -> bool {
@@ -128,13 +146,14 @@ fn is_oversized(name: &str, value: &RawValue) -> bool {
 }
 
 fn is_typed(name: &str) -> bool {
-    FIELDS.iter().any(|(known, ..)| *known == name)
+    FIELDS.iter().any(|field| field.name == name)
 }
 
 /// Known fields of a frame, and the first unknown ones with short names. Of a repeated field the
 /// longest value counts.
 fn fields(text: &str) -> serde_json::Result<BTreeMap<String, &RawValue>> {
     struct Fields;
+
     impl<'de> Visitor<'de> for Fields {
         type Value = BTreeMap<String, &'de RawValue>;
 
@@ -157,16 +176,19 @@ fn fields(text: &str) -> serde_json::Result<BTreeMap<String, &RawValue>> {
             Ok(fields)
         }
     }
+
     let mut json = serde_json::Deserializer::from_str(text);
     let fields = (&mut json).deserialize_any(Fields)?;
-    json.end().map(|()| fields)
+    json.end()?;
+    Ok(fields)
 }
 
 /// Returns a hint at the field of this frame that may be a misspelling of the missing one.
-pub(crate) fn meant(text: &str, missing: &str) -> String {
+pub(crate) fn field_hint(text: &str, missing: &str) -> String {
     let Ok(fields) = fields(text) else {
         return String::new();
     };
+
     let is_known = |name: &str| ANY.contains(&name) || is_typed(name);
     let misspelt = fields
         .keys()
@@ -177,7 +199,7 @@ pub(crate) fn meant(text: &str, missing: &str) -> String {
 }
 
 /// Returns a hint at the frame type that was probably meant.
-pub(super) fn meant_kind(kind: &str) -> String {
+pub(super) fn kind_hint(kind: &str) -> String {
     let near = KINDS.iter().find(|known| is_near(kind, known));
     near.map_or_else(String::new, |known| format!("; is {known:?} meant?"))
 }

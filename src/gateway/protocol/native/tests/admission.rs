@@ -1,181 +1,114 @@
-//! Tests of the authorization service.
+//! Tests of answers before the upgrade: health checks, paths, subprotocols, limits per address.
 
-use serde_json::{Value, json};
+use switchboard_runtime::net::http::Proxies;
 
-use super::upstream::{Post, Service};
 use super::*;
 
-async fn with_service(change: impl FnOnce(&mut Settings)) -> (Bench, Service) {
-    let service = Service::start().await;
-    let bench = Bench::start(|settings| {
-        settings.upstream.connect_url = Some(service.url.clone());
-        change(settings);
-    })
-    .await;
-    (bench, service)
-}
-
-/// Requests an upgrade, and answers the request to the authorization service.
-async fn ask(
-    bench: &Bench,
-    service: &mut Service,
-    (target, headers): (&str, &str),
-    (status, answer): (u16, Value),
-) -> (RawClient, String, Value) {
-    let decide = async {
-        let post = service.post().await;
-        let body = post.body.clone();
-        post.answer(status, &answer);
-        body
-    };
-    let ((client, head), asked) =
-        tokio::join!(RawClient::ask(bench.address, target, headers), decide);
-    (client, head, asked)
+/// Returns the status and body of an answer without an upgrade.
+async fn answered(address: SocketAddr, target: &str, headers: &str) -> (String, String) {
+    let (mut client, head) = RawClient::ask(address, target, headers).await;
+    let status = head.split(' ').nth(1).unwrap().to_owned();
+    (status, String::from_utf8(client.drain().await.0).unwrap())
 }
 
 #[tokio::test]
-async fn the_service_receives_the_credentials_and_answers_with_claims() {
-    let (bench, mut service) = with_service(|_| {}).await;
-    let headers = "Authorization: Bearer opaque\r\nCookie: session=1\r\nOrigin: https://a.example\r\nUser-Agent: tests\r\n";
-    let claims = json!({ "user": "alice", "device": "tv", "topics": ["news"], "subscribe": ["room:*"], "max": 1 });
-    let target = "/ws?user=claimed&device=web&topics=room:1";
-    let (mut client, _, asked) = ask(&bench, &mut service, (target, headers), (200, claims)).await;
-    let expected = json!({
-        "type": "authorize", "gateway": "gw-1", "user": "claimed", "device": "web", "topics": ["room:1"], "token": "opaque",
-        "remote": "127.0.0.1", "origin": "https://a.example", "user_agent": "tests", "cookie": "session=1",
-    });
-    assert_eq!(asked, expected);
-    let welcome = client.expect("welcome").await;
-    assert_eq!(welcome["user"], "alice");
-    client
-        .say(r#"{"type":"subscribe","id":1,"topics":["other"]}"#)
-        .await;
-    assert_eq!(client.expect("error").await["code"], "forbidden");
-    // Without credentials in the upgrade request the client identifies itself later. The headers of
-    // the upgrade still reach the service.
-    let (mut late, _) = RawClient::ask(bench.address, "/ws", "Cookie: session=2\r\n").await;
-    late.expect("hello").await;
-    late.say(r#"{"type":"connect"}"#).await;
-    let post = service.post().await;
-    assert_eq!(
-        (&post.body["cookie"], post.body.get("user")),
-        (&json!("session=2"), None)
-    );
-    post.answer(
-        200,
-        &json!({ "sub": "bob", "exp": clock::wall_ms() / 1000 + 60 }),
-    );
-    assert_eq!(late.expect("welcome").await["user"], "bob");
-}
-
-#[tokio::test]
-async fn a_no_of_the_service_is_one_and_without_an_answer_the_client_comes_back() {
-    let (bench, mut service) = with_service(|_| {}).await;
-    let told = json!({ "error": { "message": "log in first" } });
-    for (status, answer, expected, code, words) in [
-        (401, told.clone(), 401, 4001, "log in first"),
-        (403, told, 403, 4001, "log in first"),
-        (500, json!({}), 503, 4100, "can't be found out now"),
-        (
-            200,
-            json!({ "nobody": true }),
-            503,
-            4100,
-            "can't be found out now",
-        ),
+async fn load_balancers_learn_on_the_port_of_clients_whether_the_gateway_takes_them() {
+    let bench = Bench::start(|_| {}).await;
+    let ask = async |path: &str| answered(bench.address, path, "Connection: close\r\n").await;
+    for (path, body) in [
+        ("/healthz", r#"{"ready":true}"#),
+        ("/readyz", r#"{"ready":true}"#),
+        ("/livez", r#"{"live":true}"#),
     ] {
-        let asked = ask(
-            &bench,
-            &mut service,
-            ("/ws?token=secret", ""),
-            (status, answer.clone()),
+        assert_eq!(
+            ask(path).await,
+            (String::from("200"), body.to_owned()),
+            "{path}"
+        );
+    }
+    bench.driver.admission.close_all(CloseCode::Drain);
+    for path in ["/healthz", "/readyz"] {
+        let (status, body) = ask(path).await;
+        assert!(
+            status == "503" && body.contains("draining"),
+            "{path}: {status} {body}"
+        );
+    }
+    assert_eq!(ask("/livez").await.0, "200");
+}
+
+#[tokio::test]
+async fn clients_connect_at_paths_that_are_configured_and_at_the_usual_one() {
+    let paths = ["/socket", "/ws", "/v1/"].map(str::to_owned);
+    let bench = Bench::start(|settings| settings.client_paths = paths.into()).await;
+    for path in ["/ws", "/socket", "/v1/"] {
+        RawClient::open(bench.address, &format!("{path}?user=alice"))
+            .await
+            .expect("welcome")
+            .await;
+    }
+    let (status, body) = answered(bench.address, "/elsewhere", "Connection: close\r\n").await;
+    assert!(
+        status == "404" && body.contains("/ws, /socket, /v1/"),
+        "{status} {body}"
+    );
+}
+
+#[tokio::test]
+async fn a_client_that_speaks_only_other_subprotocols_is_refused_with_the_name_of_ours() {
+    let bench = Bench::start(|_| {}).await;
+    let page = "Origin: https://a.example\r\nConnection: close\r\n";
+    for headers in [
+        "Sec-WebSocket-Protocol: graphql-ws, mqtt\r\n",
+        "Sec-WebSocket-Protocol: bearer.abc\r\n",
+    ] {
+        let (status, body) =
+            answered(bench.address, "/ws?user=alice", &format!("{headers}{page}")).await;
+        assert!(
+            status == "400" && body.contains("switchboard.v1"),
+            "{headers}: {status} {body}"
+        );
+    }
+    // This is not a browser, which would hang up, so the error is about its token.
+    let (status, body) = answered(
+        bench.address,
+        "/ws",
+        "Sec-WebSocket-Protocol: bearer.abc\r\nConnection: close\r\n",
+    )
+    .await;
+    assert!(status == "401", "{status} {body}");
+}
+
+#[tokio::test]
+async fn clients_that_share_the_address_of_a_proxy_are_told_which_setting_is_missing() {
+    let full = |trusted: &'static str| {
+        Bench::start(move |settings| {
+            settings.clients.per_address_max = 0;
+            settings.proxies = Proxies {
+                trusted: [trusted.parse().unwrap()].into(),
+                proxy_protocol: false,
+            };
+        })
+    };
+    let unknown = full("10.0.0.0/8").await;
+    let known = full("127.0.0.0/8").await;
+    for (bench, headers, is_named) in [
+        (&unknown, "X-Forwarded-For: 198.51.100.1\r\n", true),
+        (&unknown, "Forwarded: for=198.51.100.1\r\n", true),
+        (&unknown, "", false),
+        (&known, "X-Forwarded-For: 198.51.100.1\r\n", false),
+    ] {
+        let (status, body) = answered(
+            bench.address,
+            "/ws?user=alice",
+            &format!("{headers}Connection: close\r\n"),
         )
         .await;
-        let (mut client, head, _) = asked;
-        assert!(head.starts_with(&format!("HTTP/1.1 {expected} ")), "{head}");
+        assert_eq!(status, "429");
         assert_eq!(
-            head.to_ascii_lowercase().contains("retry-after"),
-            expected == 503,
-            "{head}"
-        );
-        let body = String::from_utf8(client.drain().await.0).unwrap();
-        assert!(body.contains(words) && !body.contains("secret"), "{body}");
-        let mut client = RawClient::open(bench.address, "/ws").await;
-        client.expect("hello").await;
-        client.say(r#"{"type":"connect","token":"secret"}"#).await;
-        service.post().await.answer(status, &answer);
-        let goodbye = client.expect_end(code).await;
-        assert!(
-            goodbye["message"].as_str().unwrap().contains(words),
-            "{goodbye}"
+            body.contains("127.0.0.1 is not among --trusted-proxies"),
+            is_named,
+            "{headers}: {body}"
         );
     }
-    bench.held(0).await;
-}
-
-#[tokio::test]
-async fn a_flood_of_clients_is_no_flood_of_questions() {
-    let (bench, mut service) = with_service(|settings| {
-        settings.upstream.limits.under_way_max = 1;
-        settings.upstream.limits.connecting_max = 2;
-    })
-    .await;
-    let mut clients = JoinSet::new();
-    let address = bench.address;
-    let mut come =
-        || clients.spawn(async move { RawClient::ask(address, "/ws?user=a", "").await.1 });
-    come();
-    let first = service.post().await;
-    come();
-    come();
-    let refused = clients.join_next().await.unwrap().unwrap();
-    assert!(
-        refused.starts_with("HTTP/1.1 503 ")
-            && refused.to_ascii_lowercase().contains("retry-after"),
-        "{refused}"
-    );
-    service.expect_silence().await;
-    let let_in = |post: Post| post.answer(200, &json!({ "sub": "a" }));
-    let_in(first);
-    let_in(service.post().await);
-    for _ in 0..2 {
-        let head = clients.join_next().await.unwrap().unwrap();
-        assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
-    }
-}
-
-#[tokio::test]
-async fn a_refresh_asks_again() {
-    let (bench, mut service) = with_service(|_| {}).await;
-    let answer = (200, json!({ "sub": "alice", "subscribe": ["a"] }));
-    let (mut client, ..) = ask(&bench, &mut service, ("/ws?user=alice", ""), answer).await;
-    let welcome = client.expect("welcome").await;
-    client.say(r#"{"type":"refresh","id":1}"#).await;
-    let post = service.post().await;
-    let expected = json!({
-        "type": "authorize", "gateway": "gw-1", "user": "alice", "topics": [], "remote": "127.0.0.1",
-        "connection": welcome["connection"],
-    });
-    assert_eq!(post.body, expected);
-    post.answer(200, &json!({ "sub": "alice", "subscribe": ["b"] }));
-    client.expect("ok").await;
-    client
-        .say(r#"{"type":"subscribe","id":2,"topics":["b"]}"#)
-        .await;
-    assert_eq!(client.expect("ok").await["re"], 2);
-    for (status, answer, code, temporary) in [
-        (403, json!({}), "forbidden", false),
-        (200, json!({ "sub": "bob" }), "unauthorized", false),
-        (500, json!({}), "unauthorized", true),
-    ] {
-        client.say(r#"{"type":"refresh","id":3,"token":"t"}"#).await;
-        service.post().await.answer(status, &answer);
-        let error = client.expect("error").await;
-        assert_eq!(
-            (&error["code"], &error["temporary"]),
-            (&json!(code), &json!(temporary)),
-            "{error}"
-        );
-    }
-    bench.held(1).await;
 }

@@ -155,9 +155,9 @@ async fn a_slow_client_is_cut_off_soon_and_unregistered() {
     bench.held(0).await;
     tokio::time::timeout(
         patience(),
-        bench.driver.entrance.connection_limit.all_left(),
+        bench.driver.admission.connection_limit.all_closed(),
     )
     .await
     .unwrap();
-    assert_eq!(bench.driver.peers.common.outbox_bytes(), 0);
+    assert_eq!(bench.driver.peers.connection_context.outbox_bytes(), 0);
 }

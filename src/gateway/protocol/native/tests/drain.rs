@@ -39,7 +39,7 @@ impl Bench {
             .load_gateway(1, "gw-2", "ws://gw-2/ws");
         let mut draining = JoinSet::new();
         let driver = Arc::clone(&self.driver);
-        draining.spawn(async move { drain::send_away(&driver, &plan).await });
+        draining.spawn(async move { drain::drain_clients(&driver, &plan).await });
         draining
     }
 }
@@ -131,7 +131,7 @@ async fn without_another_gateway_nobody_is_kept() {
     let (mut client, _) = bench.welcomed("alice").await;
     let driver = Arc::clone(&bench.driver);
     let mut draining = JoinSet::new();
-    draining.spawn(async move { drain::send_away(&driver, &plan(0, LONG)).await });
+    draining.spawn(async move { drain::drain_clients(&driver, &plan(0, LONG)).await });
     assert_eq!(client.expect_end(4200).await["reconnect"], true);
     drop(client);
     assert!(
@@ -177,10 +177,10 @@ async fn the_deadline_closes_those_that_are_left_and_an_end_of_the_drain_lets_cl
         !draining.join_next().await.unwrap().unwrap(),
         "not all have left"
     );
-    bench.driver.entrance.close_all(CloseCode::Restart);
+    bench.driver.admission.close_all(CloseCode::Restart);
     assert_eq!(told.expect_end(4203).await["reconnect"], true);
     bench.held(0).await;
-    bench.driver.entrance.take_clients_again();
+    bench.driver.admission.take_clients_again();
     bench.welcomed("bob").await;
 }
 

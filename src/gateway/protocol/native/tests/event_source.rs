@@ -110,7 +110,7 @@ async fn a_temporary_refusal_is_a_stream_that_keeps_the_id() {
 #[tokio::test]
 async fn a_proxy_that_fails_over_gets_503_and_no_other_temporary_status() {
     let draining = Bench::start(|_| {}).await;
-    draining.driver.entrance.close_all(CloseCode::Drain);
+    draining.driver.admission.close_all(CloseCode::Drain);
     let limited = Bench::start(|settings| settings.clients.per_address_max = 0).await;
     for (bench, value, status) in [
         (&draining, "true", 503),

@@ -101,12 +101,12 @@ async fn a_full_gateway_lets_a_client_pass_to_tell_it_so_and_keeps_no_place_for_
             "web pages see no answer but this"
         );
     }
-    assert_eq!(bench.driver.entrance.connection_limit.taken(), 1);
+    assert_eq!(bench.driver.admission.connection_limit.taken(), 1);
     drop(alice);
     bench.held(0).await;
     tokio::time::timeout(
         patience(),
-        bench.driver.entrance.connection_limit.all_left(),
+        bench.driver.admission.connection_limit.all_closed(),
     )
     .await
     .unwrap();
@@ -124,10 +124,8 @@ async fn too_many_topics_in_the_upgrade_are_refused_as_anywhere_else_and_the_cli
 #[tokio::test]
 async fn a_client_at_its_limit_is_served_and_one_above_it_is_closed() {
     let bench = Bench::start(|settings| {
-        (
-            settings.clients.messages_per_second,
-            settings.clients.messages_burst,
-        ) = (1, 20);
+        settings.clients.messages_per_second = 1;
+        settings.clients.messages_burst = 20;
     })
     .await;
     let (mut client, _) = bench.welcomed("alice").await;

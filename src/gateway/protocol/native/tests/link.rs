@@ -49,8 +49,10 @@ async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
     let (from, to) = listener.accept().await.0.into_split();
     let routes = Routes::default();
     let served = link::serve(
-        (FrameReader::new(from, FRAME_BYTES_MAX), to),
-        ("a test", version),
+        FrameReader::new(from, FRAME_BYTES_MAX),
+        to,
+        "a test",
+        version,
         &bench.deliveries,
         routes.claim(),
         1024,
@@ -98,10 +100,8 @@ async fn no_push_waits_for_a_broadcast_to_another_topic_unless_its_sender_relies
             .await;
     for (version, expected) in [(14, [3, 4, 1, 2]), (13, [1, 2, 3, 4])] {
         let [first, second] = ["a", "b"].map(|name| format!("{name}{version}"));
-        let (named, small) = (
-            delivery(&bench, "m-1", "1", Ack::None, serial),
-            to_topic("small", &format!("c{version}")),
-        );
+        let named = delivery(&bench, "m-1", "1", Ack::None, serial);
+        let small = to_topic("small", &format!("c{version}"));
         over_link(&bench, version, async |mut link| {
             link.send(&[
                 &[to_topic("large", &first)],
@@ -230,8 +230,10 @@ async fn the_end_of_a_link_cuts_no_broadcast_short() {
         .await;
     drop(sender);
     let _ = link::serve(
-        (FrameReader::new(from, FRAME_BYTES_MAX), to),
-        ("a test", 14),
+        FrameReader::new(from, FRAME_BYTES_MAX),
+        to,
+        "a test",
+        14,
         &bench.deliveries,
         Routes::default().claim(),
         1024,

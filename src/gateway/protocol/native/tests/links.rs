@@ -52,7 +52,8 @@ async fn a_client_that_takes_nothing_is_closed_in_the_middle_of_a_message() {
 async fn a_client_that_only_answers_control_pings_stays() {
     let bench = impatient().await;
     let (mut client, _) = bench.welcomed("listener").await;
-    let (mut pings, mut controls) = (0, 0);
+    let mut pings = 0;
+    let mut controls = 0;
     while pings < 6 {
         match client.frame().await.unwrap() {
             (PING, payload) => {

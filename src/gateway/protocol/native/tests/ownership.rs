@@ -89,7 +89,7 @@ async fn a_newcomer_is_welcomed_when_the_other_has_stopped() {
         TargetStatus::Written
     );
     assert_eq!(second.expect("push").await["granted"], welcome["granted"]);
-    assert_eq!(bench.driver.peers.common.pending(), 0);
+    assert_eq!(bench.driver.peers.connection_context.pending(), 0);
 }
 
 #[tokio::test]
@@ -115,12 +115,12 @@ async fn a_pending_client_is_welcomed_after_the_release_even_if_the_watch_has_a_
     bench
         .world
         .register_elsewhere(elsewhere, 5, "carol", NEWEST);
-    bench.ours.missed_some();
+    bench.event_handler.note_watch_gap();
     carol.expect_end(4004).await;
     assert_eq!(bob.expect("welcome").await["user"], "bob");
     alice.expect_silence().await;
     assert_eq!(
-        bench.driver.peers.common.pending(),
+        bench.driver.peers.connection_context.pending(),
         1,
         "dave waits as before"
     );
@@ -130,7 +130,7 @@ impl Bench {
     /// Waits until this number of clients is pending.
     async fn pending(&self, count: usize) {
         let reached = tokio::time::timeout(patience(), async {
-            while self.driver.peers.common.pending() != count {
+            while self.driver.peers.connection_context.pending() != count {
                 tokio::task::yield_now().await;
             }
         });
@@ -230,22 +230,26 @@ async fn a_requested_close_has_the_given_code_and_reason_and_counts_as_handled()
 
     // The watch does not report this request, but the answer to a renewal does.
     let (mut bob, serial) = bench.welcomed("bob").await;
-    let (id, release) = (
-        switchboard_directory::ConnectionId {
-            epoch: bench.epoch,
-            serial,
-        },
-        Release {
-            code: 4003,
-            ..release
-        },
-    );
-    bench.ours.asked(bench.epoch, 90, &[(id, release.clone())]);
+    let id = switchboard_directory::ConnectionId {
+        epoch: bench.epoch,
+        serial,
+    };
+    let release = Release {
+        code: 4003,
+        ..release
+    };
+    bench
+        .event_handler
+        .asked(bench.epoch, 90, &[(id, release.clone())]);
     assert_eq!(bob.expect_end(4003).await["reason"], "moved");
-    assert_eq!(bench.ours.handled(), 90);
-    bench.ours.asked(bench.epoch, 95, &[]);
-    bench.ours.asked(bench.epoch, 93, &[]);
-    assert_eq!(bench.ours.handled(), 95, "answers may overtake each other");
+    assert_eq!(bench.event_handler.handled(), 90);
+    bench.event_handler.asked(bench.epoch, 95, &[]);
+    bench.event_handler.asked(bench.epoch, 93, &[]);
+    assert_eq!(
+        bench.event_handler.handled(),
+        95,
+        "answers may overtake each other"
+    );
 
     let ban = Ban {
         until_ms: None,
@@ -274,7 +278,7 @@ async fn a_connection_that_only_the_directory_has_is_unregistered_when_it_is_to_
         serial: 700,
     };
     bench
-        .ours
+        .event_handler
         .asked(bench.epoch, 9, &[(id, Release::superseded())]);
     bench.held(0).await;
 }
@@ -331,7 +335,7 @@ async fn without_a_lease_a_client_waits_for_a_while_and_is_then_refused() {
     assert!(refused(&head), "it waited in vain: {head}");
 
     let waits = tokio::spawn(RawClient::ask(bench.address, "/ws?user=alice", ""));
-    while bench.driver.entrance.lease_waiters() == 0 {
+    while bench.driver.admission.lease_waiters() == 0 {
         tokio::task::yield_now().await;
     }
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;

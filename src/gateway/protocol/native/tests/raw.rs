@@ -169,7 +169,8 @@ impl RawClient {
     /// Reads this number of bytes in pieces, with a pause after each. Returns the number of bytes
     /// read.
     pub(super) async fn trickle(&mut self, bytes: usize, piece: usize, pause: Duration) -> usize {
-        let (mut read, mut buffer) = (0, vec![0; piece]);
+        let mut read = 0;
+        let mut buffer = vec![0; piece];
         let mut pace = tokio::time::interval(pause);
         while read < bytes {
             pace.tick().await;

@@ -91,7 +91,8 @@ async fn another_gateway_is_told_of_the_attempts() {
     let bench = Bench::with_itself(|_| {}).await;
     let (known, _) = bench.come("").await;
     bench.say(&known, "bad").await;
-    let (serial, token) = (known.serial, known.token.clone());
+    let serial = known.serial;
+    let token = known.token.clone();
     bench.refuse(known, 1011).await;
     let away = ConnectedClient {
         client: RawClient::open(bench.address, "/ws?user=bob").await,

@@ -160,7 +160,8 @@ impl Bench {
             gateway: gateway.into(),
             known_at,
         };
-        let (serial, proof) = (known.serial, known.proof());
+        let serial = known.serial;
+        let proof = known.proof();
         let ask = GatewayAsk::Resume {
             serial,
             proof,
@@ -316,7 +317,7 @@ async fn nothing_is_kept_for_longer_than_it_should_be() {
     bench.held(0).await;
     let over = tokio::time::timeout(patience(), async {
         while bench.driver.table().detached().len() > 0
-            || bench.driver.peers.common.replay_bytes() > 0
+            || bench.driver.peers.connection_context.replay_bytes() > 0
         {
             tokio::task::yield_now().await;
         }
@@ -663,7 +664,8 @@ async fn a_client_that_reconnects_often_misses_no_message_of_its_topic() {
         others.push(RawClient::open(bench.address, &format!("/ws?user={user}&topics=room")).await);
         others[user].expect("welcome").await;
     }
-    let (done, heard) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let done = AtomicBool::new(false);
+    let heard = AtomicUsize::new(0);
     let pushing = async {
         for n in 1.. {
             while n > heard.load(Ordering::Relaxed) + LAG_MAX && !done.load(Ordering::Relaxed) {
@@ -683,7 +685,8 @@ async fn a_client_that_reconnects_often_misses_no_message_of_its_topic() {
     };
     let coming_and_going = async {
         let (mut known, _) = bench.come("topics=room").await;
-        let (mut seq, mut last) = (0, None);
+        let mut seq = 0;
+        let mut last = None;
         for turn in 0..effort(60, 300) {
             for _ in 0..turn % 7 {
                 let (got, id) = known.heard().await;
@@ -692,7 +695,8 @@ async fn a_client_that_reconnects_often_misses_no_message_of_its_topic() {
                     last.is_none_or(|last| n == last + 1),
                     "{n} follows {last:?} after {turn} returns"
                 );
-                (seq, last) = (got, Some(n));
+                seq = got;
+                last = Some(n);
                 heard.store(n, Ordering::Relaxed);
             }
             let ConnectedClient { client, token, .. } = known;
@@ -721,7 +725,7 @@ async fn connected_clients_leave_half_of_the_budget_to_detached_ones() {
         bench.push_to_topic("room", &n.to_string()).await;
         listens.heard().await;
     }
-    let used = || bench.driver.peers.common.replay_bytes();
+    let used = || bench.driver.peers.connection_context.replay_bytes();
     assert!(
         (BUDGET / 8..BUDGET / 2 + 100).contains(&used()),
         "{}",

@@ -18,7 +18,7 @@ fn request(text: &str) -> String {
 
 impl Bench {
     /// Starts a gateway that allows many connections per user.
-    async fn crowded() -> Self {
+    async fn connection_limit() -> Self {
         Self::start(|settings| settings.policy = Policy::multi(1000)).await
     }
 
@@ -55,7 +55,7 @@ impl RawClient {
 
 #[tokio::test]
 async fn messages_of_every_length_are_read_however_they_arrive() {
-    let bench = Bench::crowded().await;
+    let bench = Bench::connection_limit().await;
     let around = request("").len();
     for piece in PIECES {
         let mut client = bench.client().await;
@@ -75,7 +75,7 @@ async fn messages_of_every_length_are_read_however_they_arrive() {
 
 #[tokio::test]
 async fn pings_are_answered_with_their_payload_and_pongs_are_not() {
-    let bench = Bench::crowded().await;
+    let bench = Bench::connection_limit().await;
     let mut client = bench.client().await;
     client.send(PONG, b"nobody asked").await;
     client.send(PONG, b"").await;
@@ -105,7 +105,7 @@ async fn pings_are_answered_with_their_payload_and_pongs_are_not() {
 
 #[tokio::test]
 async fn reserved_bits_and_opcodes_and_missing_masks_end_the_connection() {
-    let bench = Bench::crowded().await;
+    let bench = Bench::connection_limit().await;
     let reserved_bits = (1..8).map(|bits| 0x80 | bits << 4 | TEXT);
     let reserved_opcodes = (3..8).chain(11..16).map(|opcode| 0x80 | opcode);
     for first in reserved_bits.chain(reserved_opcodes) {
@@ -123,7 +123,7 @@ async fn reserved_bits_and_opcodes_and_missing_masks_end_the_connection() {
 
 #[tokio::test]
 async fn fragments_make_one_message_with_control_frames_between_them() {
-    let bench = Bench::crowded().await;
+    let bench = Bench::connection_limit().await;
     let text = request(&"fragments".repeat(500));
     let (continued, last_part): (u8, u8) = (0, 0x80);
     for piece in PIECES {
@@ -142,7 +142,8 @@ async fn fragments_make_one_message_with_control_frames_between_them() {
             client.expect_echo(&"fragments".repeat(500)).await;
         }
     }
-    let (begun, last) = (frame(TEXT, b"{"), frame(0x80 | TEXT, b"}"));
+    let begun = frame(TEXT, b"{");
+    let last = frame(0x80 | TEXT, b"}");
     for (what, bytes) in [
         (
             "a continuation of nothing, the last",
@@ -178,7 +179,7 @@ async fn fragments_make_one_message_with_control_frames_between_them() {
 
 #[tokio::test]
 async fn text_is_utf_8_also_where_it_is_cut() {
-    let bench = Bench::crowded().await;
+    let bench = Bench::connection_limit().await;
     let text = "Hello-µ@ßöäüàá-UTF-8!! κόσμε \u{10ffff} \u{fffd} \u{d7ff}\u{e000}";
     let asked = serde_json::to_vec(&serde_json::json!({ "type": "echo", "id": text })).unwrap();
     let mut client = bench.client().await;
@@ -212,7 +213,7 @@ async fn text_is_utf_8_also_where_it_is_cut() {
 
 #[tokio::test]
 async fn a_close_is_answered_with_its_code_and_a_wrong_one_with_1002() {
-    let bench = Bench::crowded().await;
+    let bench = Bench::connection_limit().await;
     let close = |code: u16, reason: &[u8]| [&code.to_be_bytes()[..], reason].concat();
     let good = [
         1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 3000, 3999, 4000, 4999,

@@ -15,17 +15,15 @@ use crate::transport::websocket::WebSocket;
 fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
     let permit = bench
         .driver
-        .entrance
+        .admission
         .connection_limit
         .take([127, 0, 0, 1].into())
         .unwrap();
-    let (deadline, request) = (
-        switchboard_deadline::Deadline::after(patience()),
-        OpeningRequest {
-            attributes: None,
-            connect: ConnectRequest::default(),
-        },
-    );
+    let deadline = switchboard_deadline::Deadline::after(patience());
+    let request = OpeningRequest {
+        attributes: None,
+        connect: ConnectRequest::default(),
+    };
     let arrival = Box::new(Arrival {
         permit,
         remote: None,
@@ -38,7 +36,8 @@ fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
 
 #[tokio::test]
 async fn an_idle_event_stream_is_no_larger_than_a_websocket() {
-    let (bench, stream) = (Bench::start(|_| {}).await, || tokio::io::duplex(1).0);
+    let bench = Bench::start(|_| {}).await;
+    let stream = || tokio::io::duplex(1).0;
     let socket = task_bytes(&bench, WebSocket::new(stream(), bench.driver.limits()));
     let events = task_bytes(
         &bench,

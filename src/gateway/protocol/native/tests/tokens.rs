@@ -240,9 +240,10 @@ async fn a_token_says_which_connections_of_its_user_may_live_beside_it() {
         .hold(bench.epoch, clock::boottime());
     for (client, is_served) in [(&mut second, false), (&mut shared, true)] {
         client.say(r#"{"type":"what","id":1}"#).await;
-        match is_served {
-            true => drop(client.expect("error").await),
-            false => client.expect_silence().await,
+        if is_served {
+            client.expect("error").await;
+        } else {
+            client.expect_silence().await;
         }
     }
     bench.lease(bench.epoch);
@@ -285,7 +286,7 @@ async fn a_drain_does_not_wait_for_clients_that_wait_for_keys() {
         .say(&json!({ "type": "refresh", "id": 2, "token": unknown }).to_string())
         .await;
     assert_eq!(client.expect("error").await["re"], 1);
-    bench.driver.entrance.close_all(CloseCode::Drain);
+    bench.driver.admission.close_all(CloseCode::Drain);
     assert_eq!(client.expect("goodbye").await["code"], 4200);
 }
 

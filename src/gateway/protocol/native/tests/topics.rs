@@ -66,7 +66,7 @@ async fn a_subscription_is_confirmed_when_the_directory_knows_and_ends_at_once()
     bench.joined(&["room:7"]).await;
     drop(other);
     bench.joined(&[]).await;
-    assert_eq!(bench.driver.table().subscriptions().figures(), (0, 0));
+    assert_eq!(bench.driver.table().subscriptions().totals(), (0, 0));
 }
 
 #[tokio::test]
@@ -90,11 +90,12 @@ async fn subscriptions_that_can_not_be_had_are_refused_and_change_nothing() {
             "{error}"
         );
     }
-    assert_eq!(bench.driver.table().subscriptions().figures(), (0, 0));
+    assert_eq!(bench.driver.table().subscriptions().totals(), (0, 0));
 
     let claims = json!({"sub": "carol", "topics": ["mine"], "subscribe": ["room:*"]});
     let grant = Grant::read(claims.as_object().unwrap().clone(), "sub").unwrap();
-    let (user, device) = ("carol".into(), "".into());
+    let user = "carol".into();
+    let device = "".into();
     let who = ClientInfo {
         user,
         device,
@@ -102,8 +103,9 @@ async fn subscriptions_that_can_not_be_had_are_refused_and_change_nothing() {
         meta: None,
         connected_at_ms: 0,
     };
-    let handle =
-        Arc::new(Handle::new(who, Arc::clone(&bench.driver.peers.common), 0).with_token(&grant));
+    let handle = Arc::new(
+        Handle::new(who, Arc::clone(&bench.driver.peers.connection_context), 0).with_token(&grant),
+    );
     assert!(handle.permissions.may_subscribe("mine"));
     let ClientRequest::Topics(request) =
         json_frames::read(r#"{"type":"subscribe","topics":["room:7","news"]}"#)

@@ -360,7 +360,7 @@ async fn a_new_id_is_told_with_the_one_that_was_told_before() {
         ]
     );
     rebound.answer(200, &Value::Null);
-    bench.driver.entrance.close_all(CloseCode::Restart);
+    bench.driver.admission.close_all(CloseCode::Restart);
     let gone = service.post().await;
     assert_eq!(
         (&gone.body["reason"], &gone.body["code"]),

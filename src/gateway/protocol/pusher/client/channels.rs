@@ -17,16 +17,13 @@ use super::work::Confirmation;
 use super::{Client, Connection, Socket, send};
 use crate::connection::handle::Handle;
 use crate::driver::{DisconnectCause, Step};
+use crate::protocol::pusher::frames::SubscriptionRefusal;
 use crate::protocol::pusher::requests::Subscribe;
 use crate::protocol::pusher::{Pusher, authorization, frames};
 use crate::session::requests::{Commit, confirmed, submit};
 use crate::session::subscription::UnconfirmedSubscription;
 use crate::transport::Transport;
 use crate::transport::frames::Frames;
-
-/// Types and statuses of refused subscriptions, as soketi sends them.
-const AUTH_ERROR: (&str, u16) = ("AuthError", 401);
-const LIMIT_REACHED: (&str, u16) = ("LimitReached", 4100);
 
 /// Longest wait of a partial replica for the members of a channel, before it admits another one.
 /// The client gets nothing else meanwhile.
@@ -91,6 +88,7 @@ impl Channels {
     ) -> Option<T> {
         let at = self.position(name).ok()?;
         let channel = &mut self.sorted[at];
+
         self.waiting_bytes -= channel.waiting_bytes();
         let result = change(channel);
         self.waiting_bytes += channel.waiting_bytes();
@@ -139,6 +137,7 @@ impl Client<'_> {
             )
             .await;
         }
+
         let entered = match authorization::subscription(
             &self.app,
             &self.socket_id,
@@ -163,10 +162,11 @@ impl Client<'_> {
                             .await;
                 }
                 self.enter(&connection.handle, name, membership, pin)
-                    .map_err(|why| (LIMIT_REACHED, why))
+                    .map_err(|why| (SubscriptionRefusal::LimitReached, why))
             }
-            Err(why) => Err((AUTH_ERROR, why)),
+            Err(why) => Err((SubscriptionRefusal::AuthError, why)),
         };
+
         let Err((kind, why)) = entered else {
             return Ok(());
         };
@@ -182,7 +182,8 @@ impl Client<'_> {
         membership: Option<Arc<str>>,
         pin: Option<Box<NameChanges>>,
     ) -> Result<(), String> {
-        let (peers, topic) = (&self.pusher.driver.peers, scope::scoped(&self.app.id, name));
+        let peers = &self.pusher.driver.peers;
+        let topic = scope::scoped(&self.app.id, name);
         if let Some(own) = membership.as_deref().and_then(Membership::of)
             && let Some(members) = peers.replica.held_members(std::slice::from_ref(&topic))
         {
@@ -194,9 +195,12 @@ impl Client<'_> {
                 ));
             }
         }
+
         let handle = Arc::clone(handle);
-        let asked = UnconfirmedSubscription::asked(&peers.table, handle, vec![Arc::clone(&topic)]);
-        let (mut subscription, committed) = asked.map_err(|error| error.into_parts().1)?;
+        let asked =
+            UnconfirmedSubscription::with_receiver(&peers.table, handle, vec![Arc::clone(&topic)]);
+        let (mut subscription, committed) = asked.map_err(|error| error.why)?;
+
         // All subscribers share one copy of the name.
         let topic = subscription.added.first().cloned().unwrap_or(topic);
         if let Some(membership) = &membership {
@@ -204,8 +208,10 @@ impl Client<'_> {
             subscription.topics.push(Arc::clone(membership));
         }
         submit(&peers.table, &peers.commands, subscription);
+
         self.subscriptions += 1;
-        let (number, is_member) = (self.subscriptions, membership.is_some());
+        let number = self.subscriptions;
+        let is_member = membership.is_some();
         self.work.add_subscription(Box::pin(settle(
             self.pusher,
             Arc::clone(&topic),
@@ -213,6 +219,7 @@ impl Client<'_> {
             is_member,
             committed,
         )));
+
         let phase = Phase::Pending {
             number,
             frames: Socket::frames(),
@@ -234,6 +241,7 @@ impl Client<'_> {
         confirmation: Confirmation,
     ) -> Step {
         connection.write_queued(self).await?;
+
         let activate = |channel: &mut Channel| match channel.phase {
             Phase::Pending { number, .. } if number == confirmation.number => Some((
                 std::mem::replace(&mut channel.phase, Phase::Active),
@@ -253,18 +261,22 @@ impl Client<'_> {
         else {
             return Ok(());
         };
-        let (pusher, name, mut out) = (self.pusher, scope::bare(topic), Socket::frames());
+
+        let pusher = self.pusher;
+        let name = scope::bare(topic);
+        let mut out = Socket::frames();
         out.text(&match membership.as_deref().and_then(Membership::of) {
             Some(own) => pusher.presence.enter(topic, own, &connection.handle),
             None => frames::subscribed(name, None),
         });
+
         match confirmation.cached {
             // An event since the subscription replaces the cached one.
             _ if has_event || !is_cache(name) => {}
             Some(cached) => {
-                frames::event(&cached.message, None)
-                    .into_iter()
-                    .for_each(|event| out.parts(&[&event]));
+                if let Some(event) = frames::event(&cached.message, None) {
+                    out.parts(&[&event]);
+                }
                 self.channels.change(name, |channel| {
                     channel.phase = Phase::Replayed((*cached.message.id).into())
                 });
@@ -276,6 +288,7 @@ impl Client<'_> {
                     .post(&self.app, AppEvent::CacheMiss, name, json!({}));
             }
         }
+
         out.append(waiting);
         connection.write(out).await
     }
@@ -291,6 +304,7 @@ impl Client<'_> {
         else {
             return Ok(());
         };
+
         let serial = connection.handle.serial();
         let subscriptions = self.pusher.driver.peers.table.subscriptions();
         if let Some(membership) = membership {
@@ -298,32 +312,32 @@ impl Client<'_> {
             subscriptions.release(membership);
         }
         subscriptions.unsubscribe(serial, &[topic]);
+
         // Drops the queued changes of members, which a later subscription must not get.
         connection.write_queued(self).await
     }
 
     /// Ends all memberships. Those of a client that is about to return last for the grace.
     pub(super) fn leave_channels(&mut self, handle: &Handle, returns: bool) {
-        let (table, mut memberships) = (Arc::clone(&self.pusher.driver.peers.table), Vec::new());
-        for Channel {
-            topic, membership, ..
-        } in std::mem::take(&mut self.channels)
-            .sorted
-            .into_iter()
-            .filter(|of| of.membership.is_some())
-        {
-            self.pusher.presence.leave(&topic, handle.serial());
-            memberships.extend(membership);
+        let table = Arc::clone(&self.pusher.driver.peers.table);
+        let mut memberships = Vec::new();
+        for channel in std::mem::take(&mut self.channels).sorted {
+            if let Some(membership) = channel.membership {
+                self.pusher.presence.leave(&channel.topic, handle.serial());
+                memberships.push(membership);
+            }
         }
+
         let has_grace = returns && !memberships.is_empty();
         let release = move || {
-            memberships
-                .into_iter()
-                .for_each(|membership| table.subscriptions().release(membership))
+            for membership in memberships {
+                table.subscriptions().release(membership);
+            }
         };
         if !has_grace {
             return release();
         }
+
         let grace = Duration::from_millis(self.app.settings.presence_grace_ms.into());
         self.pusher.driver.tasks.run(async move {
             sleep(grace).await;
@@ -341,17 +355,15 @@ async fn settle(
     is_member: bool,
     committed: Commit,
 ) -> Result<Confirmation, DisconnectCause> {
-    let (peers, failed) = (&pusher.driver.peers, || {
-        DisconnectCause::Closed(CloseCode::Overloaded.into())
-    });
+    let peers = &pusher.driver.peers;
+    let failed = || DisconnectCause::Closed(CloseCode::Overloaded.into());
     let revision = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic))
         .await
         .map_err(|_| failed())?;
+
     if is_member {
-        let (deadline, mut pin) = (
-            Deadline::after(peers.settings.registrar.register_wait),
-            peers.replica.pin_topic(&topic),
-        );
+        let deadline = Deadline::after(peers.settings.registrar.register_wait);
+        let mut pin = peers.replica.pin_topic(&topic);
         deadline
             .limit(peers.replica.until_held(&mut pin))
             .await
@@ -362,9 +374,11 @@ async fn settle(
             .await
             .map_err(|_| failed())?;
     }
-    let cached = match is_cache(scope::bare(&topic)) {
-        true => Box::pin(cache::recall(&*pusher.backend, &topic)).await,
-        false => None,
+
+    let cached = if is_cache(scope::bare(&topic)) {
+        Box::pin(cache::recall(&*pusher.backend, &topic)).await
+    } else {
+        None
     };
     Ok(Confirmation {
         topic,

@@ -16,36 +16,63 @@ use crate::protocol::client_events::ClientEvents;
 use crate::protocol::pusher::frames::EVENT_REFUSED;
 use crate::protocol::pusher::requests::ClientEvent;
 
+/// Refusal of a client event, with its message for the client.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EventRefusal {
+    #[error("Cannot broadcast client event (connection not subscribed to channel {0:.200})")]
+    NotSubscribed(String),
+    #[error("Client events are off; turn on client_events in the settings of the app")]
+    Disabled,
+    #[error("{0}")]
+    InvalidChannel(String),
+    #[error("Client events need a presence channel, or a private one without encryption")]
+    UnsupportedChannel,
+    #[error(
+        "The data content of this event exceeds the allowed maximum ({0} bytes); see event_bytes_max of the app"
+    )]
+    TooLarge(u32),
+    #[error(
+        "Rejected client event because of rate limiting: client_events_per_second of the app is {0}"
+    )]
+    RateLimited(u32),
+    #[error("Too many client events of this connection are under way")]
+    Overloaded,
+}
+
+impl EventRefusal {
+    /// Code in the error frame.
+    pub(super) fn code(&self) -> Option<u16> {
+        match self {
+            Self::NotSubscribed(_) => None,
+            _ => Some(EVENT_REFUSED),
+        }
+    }
+}
+
 impl Client<'_> {
-    /// Sends an event on its way. The error has the code and the message for the client.
+    /// Sends an event on its way.
     pub(super) fn forward(
         &mut self,
         connection: &Connection<'_>,
         event: &ClientEvent,
-    ) -> Result<(), (Option<u16>, String)> {
+    ) -> Result<(), EventRefusal> {
         let handle = &connection.handle;
-        let (
-            ClientEvent {
-                name,
-                channel,
-                data,
-            },
-            pusher,
-        ) = (event, self.pusher);
+        let ClientEvent {
+            name,
+            channel,
+            data,
+        } = event;
+        let pusher = self.pusher;
+
         let Some(membership) = self
             .channels
             .get(channel)
             .map(|channel| channel.membership.clone())
         else {
-            return Err((
-                None,
-                format!(
-                    "Cannot broadcast client event (connection not subscribed to channel {channel:.200})"
-                ),
-            ));
+            return Err(EventRefusal::NotSubscribed(channel.clone()));
         };
-        self.check(event)
-            .map_err(|why| (Some(EVENT_REFUSED), why))?;
+        self.check(event)?;
+
         let sender = membership
             .as_deref()
             .and_then(Membership::of)
@@ -74,12 +101,10 @@ impl Client<'_> {
             .get_or_insert_with(|| ClientEvents::new(&pusher.backend, handle));
         // The protocol has no answer to a client event.
         if !events.add(&pusher.driver.tasks, push, Box::new(|_, _| {})) {
-            return Err((
-                Some(EVENT_REFUSED),
-                String::from("Too many client events of this connection are under way"),
-            ));
+            return Err(EventRefusal::Overloaded);
         }
         app_metrics::events(&pusher.process, &self.app.id, "client", 1);
+
         let mut fields = json!({ "event": name, "data": data, "socket_id": self.socket_id });
         if let Some(user) = sender {
             fields["user_id"] = json!(user);
@@ -90,35 +115,28 @@ impl Client<'_> {
         Ok(())
     }
 
-    fn check(&mut self, event: &ClientEvent) -> Result<(), String> {
+    fn check(&mut self, event: &ClientEvent) -> Result<(), EventRefusal> {
         let settings = self.app.settings;
-        let (rate, bytes_max) = (settings.client_events_per_second, settings.event_bytes_max);
+        let rate = settings.client_events_per_second;
+        let bytes_max = settings.event_bytes_max;
         if !settings.client_events {
-            return Err(String::from(
-                "Client events are off; turn on client_events in the settings of the app",
-            ));
+            return Err(EventRefusal::Disabled);
         }
-        if !matches!(
-            ChannelKind::of(&event.channel)?,
-            ChannelKind::Private | ChannelKind::Presence
-        ) {
-            return Err(String::from(
-                "Client events need a presence channel, or a private one without encryption",
-            ));
+
+        let kind = ChannelKind::of(&event.channel).map_err(EventRefusal::InvalidChannel)?;
+        if !matches!(kind, ChannelKind::Private | ChannelKind::Presence) {
+            return Err(EventRefusal::UnsupportedChannel);
         }
+
         if event.data.len() > bytes_max as usize {
-            return Err(format!(
-                "The data content of this event exceeds the allowed maximum ({bytes_max} bytes); see event_bytes_max of the app"
-            ));
+            return Err(EventRefusal::TooLarge(bytes_max));
         }
         if rate > 0
             && !self
                 .event_rate
                 .take(rate, rate, self.pusher.driver.now_ms())
         {
-            return Err(format!(
-                "Rejected client event because of rate limiting: client_events_per_second of the app is {rate}"
-            ));
+            return Err(EventRefusal::RateLimited(rate));
         }
         Ok(())
     }

@@ -23,7 +23,8 @@ use super::authorization::User;
 use super::close::Close;
 use super::requests::Request;
 use super::{Pusher, frames};
-use crate::connection::handle::{ClientInfo, ClientKind, Handle};
+use crate::connection::client_kind::ClientKind;
+use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::heartbeat::Liveness;
 use crate::connection::outbox::{Burst, GrantNotice, OutgoingPush};
 use crate::driver::closing::text_of;
@@ -35,7 +36,7 @@ use crate::transport::read_throttle::ReadThrottle;
 use crate::transport::websocket::WebSocket;
 use crate::transport::{ClientMessage, Transport};
 use channels::Channels;
-use work::{Confirmation, Work};
+use work::{Confirmation, PendingSubscriptions};
 
 /// Prefix of the random user id of a client that has not signed in.
 const ANONYMOUS: &str = "pusher:";
@@ -64,7 +65,7 @@ struct Client<'a> {
     channels: Channels,
     /// Number of subscriptions so far, which tells a new one from an ended one of its channel.
     subscriptions: u64,
-    work: Work<'a>,
+    work: PendingSubscriptions<'a>,
     events: Option<Arc<ClientEvents>>,
     event_rate: TokenBucket,
 }
@@ -82,6 +83,7 @@ pub(super) async fn serve(
 ) {
     // The client may disconnect before the upgrade is complete.
     let Ok(stream) = upgraded.await else { return };
+
     let mut socket = socket_on(stream, &limits_of(&app, pusher.driver.limits()));
     let mut client = Client {
         pusher: &pusher,
@@ -89,7 +91,7 @@ pub(super) async fn serve(
         user: None,
         channels: Channels::default(),
         subscriptions: 0,
-        work: Work::default(),
+        work: PendingSubscriptions::default(),
         events: None,
         event_rate: TokenBucket::new(
             app.settings.client_events_per_second,
@@ -147,7 +149,8 @@ impl Protocol<Socket> for Client<'_> {
         newcomer: &mut Newcomer<'_, Socket>,
         (): (),
     ) -> Step<(Handle, Vec<Arc<str>>)> {
-        let (limits, remote) = (self.pusher.driver.limits(), newcomer.remote.take());
+        let limits = self.pusher.driver.limits();
+        let remote = newcomer.remote.take();
         let user = scope::scoped(&self.app.id, &format!("{ANONYMOUS}{}", random::nonce()));
         let who = ClientInfo {
             user,
@@ -156,6 +159,7 @@ impl Protocol<Socket> for Client<'_> {
             meta: None,
             connected_at_ms: clock::wall_ms(),
         };
+
         let liveness = Liveness::expected(
             Duration::from_secs(activity_timeout_s(limits) + 1),
             limits.pong_timeout,
@@ -164,7 +168,7 @@ impl Protocol<Socket> for Client<'_> {
             .pusher
             .driver
             .handle_of(who, None)
-            .speaking(ClientKind::Pusher, liveness);
+            .with_protocol(ClientKind::Pusher, liveness);
         Ok((handle.with_policy(POLICY), Vec::new()))
     }
 
@@ -190,14 +194,14 @@ impl Protocol<Socket> for Client<'_> {
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
-        burst
-            .replies
-            .drain(..)
-            .for_each(|reply| self.add_notice(reply, frames));
+        for reply in burst.replies.drain(..) {
+            self.add_notice(reply, frames);
+        }
         frames.append(burst.frames.take());
         if burst.pings.control {
             frames.ping();
         }
+
         self.check_waiting_bytes()
     }
 
@@ -209,6 +213,7 @@ impl Protocol<Socket> for Client<'_> {
         Box::pin(async move {
             let request = Request::read(&text_of(message, self.pusher.driver.limits())?);
             self.refresh_app()?;
+
             match request {
                 Ok(Request::Ping) => send(connection, &frames::pong()).await,
                 Ok(Request::Pong) => Ok(()),
@@ -217,7 +222,10 @@ impl Protocol<Socket> for Client<'_> {
                 Ok(Request::SignIn(request)) => self.sign_in(connection, &request).await,
                 Ok(Request::Event(event)) => match self.forward(connection, &event) {
                     Ok(()) => Ok(()),
-                    Err((code, why)) => send(connection, &frames::error(code, &why)).await,
+                    Err(refusal) => {
+                        let frame = frames::error(refusal.code(), &refusal.to_string());
+                        send(connection, &frame).await
+                    }
                 },
                 Err(why) => send(connection, &frames::error(None, &why)).await,
             }
@@ -247,13 +255,12 @@ impl Protocol<Socket> for Client<'_> {
                 .limit(events.flush())
                 .await;
         }
-        self.leave_channels(
-            handle,
-            self.close_for(end).is_some_and(Close::expects_return),
-        );
+
+        let returns = self.close_for(end).is_some_and(Close::expects_return);
+        self.leave_channels(handle, returns);
     }
 
-    fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
+    fn closing_frames(&self, end: &DisconnectCause) -> Option<Frames> {
         Some(self.close_for(end)?.add_to(Socket::frames()))
     }
 }

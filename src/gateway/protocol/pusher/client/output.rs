@@ -5,7 +5,8 @@ use switchboard_wire::close::CloseCode;
 
 use super::Client;
 use super::channels::{Channel, Phase};
-use crate::connection::handle::{ClientKind, Handle};
+use crate::connection::client_kind::ClientKind;
+use crate::connection::handle::Handle;
 use crate::connection::outbox::OutgoingPush;
 use crate::connection::publication::topic_of;
 use crate::connection::reply::{Notice, Reply};
@@ -36,16 +37,29 @@ impl Client<'_> {
         } else {
             publication.encoded(ClientKind::Pusher, |message| frames::event(message, None))?
         };
+
         let Some(name) = topic_of(message) else {
             out.parts(&[event]);
             return Some(());
         };
+
         self.channels.change(name, |Channel { phase, .. }| {
-            if let Phase::Pending { frames, has_event, .. } = phase {
+            if let Phase::Pending {
+                frames, has_event, ..
+            } = phase
+            {
                 frames.parts(&[event]);
-                let is_of_client = message.event.as_deref().is_some_and(|event| event.starts_with("client-"));
+                let is_of_client = message
+                    .event
+                    .as_deref()
+                    .is_some_and(|event| event.starts_with("client-"));
                 *has_event |= !is_of_client && message.sender_connection.is_none();
-            } else if !matches!(std::mem::replace(phase, Phase::Active), Phase::Replayed(id) if *id == *message.id) {
+                return;
+            }
+
+            let is_replayed = matches!(phase, Phase::Replayed(id) if **id == *message.id);
+            *phase = Phase::Active;
+            if !is_replayed {
                 out.parts(&[event]);
             }
         })
@@ -61,7 +75,9 @@ impl Client<'_> {
                     } else {
                         out
                     };
-                    notice.frames.iter().for_each(|frame| out.text(frame));
+                    for frame in &notice.frames {
+                        out.text(frame);
+                    }
                 });
             }
             Reply::Notice(Notice::Frame(_) | Notice::Presence(_) | Notice::Topics(_))
@@ -72,12 +88,11 @@ impl Client<'_> {
 
     /// Ends a client whose pending subscriptions hold more than an outbox may.
     pub(super) fn check_waiting_bytes(&self) -> Step {
-        let (waiting, common) = (
-            self.channels.waiting_bytes(),
-            &self.pusher.driver.peers.common,
-        );
+        let waiting = self.channels.waiting_bytes();
+        let connection_context = &self.pusher.driver.peers.connection_context;
         let is_full = waiting > 0
-            && waiting > common.outbox_bytes_max(&scope::scoped(&self.app.id, ""), waiting);
+            && waiting
+                > connection_context.outbox_bytes_max(&scope::scoped(&self.app.id, ""), waiting);
         if is_full {
             Err(DisconnectCause::Closed(CloseCode::Overloaded.into()))
         } else {

@@ -28,11 +28,14 @@ impl Client<'_> {
         {
             return Ok(known.serial());
         }
-        let (channels, signed_in) = (&self.channels, self.user.as_ref().map(|user| &*user.id));
+
+        let channels = &self.channels;
+        let signed_in = self.user.as_ref().map(|user| &*user.id);
         let is_needed = |user: &str| {
             signed_in == Some(scope::bare(user)) || channels.has_member(scope::bare(user))
         };
         connection.keep_names(is_needed).await;
+
         let who = ClientInfo {
             user,
             ..connection.handle.client.clone()
@@ -57,12 +60,15 @@ impl Client<'_> {
             )
             .await;
         }
+
         let serial = self.list_as(connection, &user.id).await?;
         self.user = Some(Box::new(user));
         send(connection, &frames::signed_in(&request.user_data)).await?;
+
         if watchlist.is_empty() {
             return Ok(());
         }
+
         let users: Vec<Arc<str>> = watchlist
             .iter()
             .take(USERS_OF_CLIENT_MAX)

@@ -21,9 +21,9 @@ type Subscription<'a> = BoxFuture<'a, Result<Confirmation, DisconnectCause>>;
 
 /// Waiting subscriptions. An idle client keeps no memory for them.
 #[derive(Default)]
-pub(super) struct Work<'a>(Option<Box<FuturesOrdered<Subscription<'a>>>>);
+pub(super) struct PendingSubscriptions<'a>(Option<Box<FuturesOrdered<Subscription<'a>>>>);
 
-impl<'a> Work<'a> {
+impl<'a> PendingSubscriptions<'a> {
     pub(super) fn add_subscription(&mut self, subscription: Subscription<'a>) {
         self.0.get_or_insert_default().push_back(subscription);
     }
@@ -36,6 +36,7 @@ impl<'a> Work<'a> {
         let Some(subscriptions) = &mut self.0 else {
             return Poll::Pending;
         };
+
         match subscriptions.poll_next_unpin(cx) {
             Poll::Ready(Some(confirmation)) => return Poll::Ready(confirmation),
             Poll::Ready(None) => self.0 = None,

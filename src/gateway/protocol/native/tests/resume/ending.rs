@@ -16,10 +16,8 @@ fn end(bench: &Bench) -> JoinSet<bool> {
         .driver
         .replica()
         .load_gateway(1, "gw-2", "ws://gw-2/ws");
-    let (driver, deadline) = (
-        Arc::clone(&bench.driver),
-        Deadline::after(Duration::from_secs(600)),
-    );
+    let driver = Arc::clone(&bench.driver);
+    let deadline = Deadline::after(Duration::from_secs(600));
     let plan = DrainPlan {
         rate_per_s: 0,
         deadline_ms: 600_000,
@@ -27,7 +25,7 @@ fn end(bench: &Bench) -> JoinSet<bool> {
         redirect_to: Vec::new(),
     };
     let mut ending = JoinSet::new();
-    ending.spawn(async move { drain::send_away_for_good(&driver, &plan, deadline).await });
+    ending.spawn(async move { drain::drain_for_shutdown(&driver, &plan, deadline).await });
     ending
 }
 
@@ -49,7 +47,7 @@ async fn a_gateway_that_ends_waits_until_its_last_client_has_resumed_elsewhere()
     known.heard().await;
     assert_eq!(known.client.frame().await.unwrap().0, CLOSE);
     known.client.send(CLOSE, &4200_u16.to_be_bytes()).await;
-    bench.driver.entrance.connection_limit.all_left().await;
+    bench.driver.admission.connection_limit.all_closed().await;
     assert!(
         timeout(MOMENT, ending.join_next()).await.is_err(),
         "its replay buffer was not fetched yet"
@@ -95,9 +93,10 @@ async fn a_gateway_that_ends_does_not_wait_when_its_clients_have_nowhere_to_go()
         let (mut known, _) = bench.come("device=web").await;
         let mut ending = end(&bench);
         known.client.expect("goodbye").await;
-        match loses_directory {
-            true => bench.driver.peers.lease.lose(),
-            false => bench.driver.replica().load_nothing(),
+        if loses_directory {
+            bench.driver.peers.lease.lose();
+        } else {
+            bench.driver.replica().load_nothing();
         }
         assert_eq!(
             known.client.frame().await.unwrap().0,

@@ -1,0 +1,98 @@
+//! Requests of an identified client, between their frames and their handlers.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use switchboard_wire::client::{ClientFrame, RawValueEq};
+
+use super::recovery_request::RecoveryRequest;
+
+/// Request of a client to start or end subscriptions.
+#[derive(Debug, PartialEq)]
+pub(crate) struct SubscriptionRequest {
+    pub(crate) id: Option<RawValueEq>,
+    /// `true` for `subscribe`, `false` for `unsubscribe`.
+    pub(crate) begins: bool,
+    pub(crate) topics: Vec<String>,
+    /// Whether to show the other subscribers to the client.
+    pub(crate) presence: bool,
+    /// Token for topics that the one of the connection does not allow.
+    pub(crate) token: Option<String>,
+    /// Places at which the stored messages of the topics begin.
+    pub(crate) recovery: Box<RecoveryRequest>,
+}
+
+/// Request to start or stop following users.
+#[derive(Debug, PartialEq)]
+pub(super) struct FollowRequest {
+    pub(super) id: Option<RawValueEq>,
+    pub(crate) users: Vec<String>,
+    pub(super) begins: bool,
+}
+
+/// Request of a client to set its status, or to clear it.
+#[derive(Debug, PartialEq)]
+pub(super) struct StatusRequest {
+    pub(super) id: Option<RawValueEq>,
+    pub(super) status: Option<Arc<str>>,
+}
+
+/// Request of a client to replace its token, or to ask the authorization service again.
+#[derive(Debug)]
+pub(super) struct RefreshRequest {
+    pub(super) id: Option<Box<RawValue>>,
+    pub(super) token: Option<String>,
+}
+
+impl PartialEq for RefreshRequest {
+    fn eq(&self, other: &Self) -> bool {
+        self.token == other.token
+            && self.id.as_deref().map(RawValue::get) == other.id.as_deref().map(RawValue::get)
+    }
+}
+
+/// Request to publish a message.
+#[derive(Debug, PartialEq)]
+pub(super) struct PublishRequest {
+    pub(super) id: Option<RawValueEq>,
+    pub(super) topic: String,
+    pub(super) event: Option<String>,
+    pub(super) data: String,
+    pub(super) is_volatile: bool,
+}
+
+impl PublishRequest {
+    /// Reads a `publish` frame from its text and its known fields. The error names the wrong field.
+    pub(super) fn read(text: &str, frame: &ClientFrame<'_>) -> Result<Self, String> {
+        /// The released [`ClientFrame`] has no place for these.
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            topic: Option<&'a RawValue>,
+            #[serde(borrow)]
+            volatile: Option<&'a RawValue>,
+        }
+
+        fn parse<'a, T: Deserialize<'a>>(
+            field: Option<&'a RawValue>,
+            expected: &str,
+        ) -> Result<Option<T>, String> {
+            field
+                .map(|json| serde_json::from_str(json.get()))
+                .transpose()
+                .map_err(|_| expected.to_owned())
+        }
+
+        let Fields { topic, volatile } =
+            serde_json::from_str(text).map_err(|_| "a frame has each field once")?;
+        Ok(Self {
+            id: frame.id.map(|id| RawValueEq(id.to_owned())),
+            topic: parse(topic, "\"topic\" is a text")?
+                .ok_or("the frame names no \"topic\"; it takes exactly one")?,
+            event: parse(frame.event, "\"event\" is a text")?,
+            data: frame.data.map_or("null", RawValue::get).to_owned(),
+            is_volatile: parse(volatile, "\"volatile\" is true or false")?.unwrap_or_default(),
+        })
+    }
+}
