@@ -123,7 +123,7 @@ pub(crate) enum Place {
 
 /// Stream that begins for a client.
 #[derive(Debug, Clone)]
-pub(crate) struct Opening {
+pub(crate) struct StreamOpening {
     /// Topic as the client names it, or [`INBOX`].
     pub(crate) name: Arc<str>,
     pub(crate) start: Start,
@@ -166,7 +166,7 @@ pub(crate) struct Check {
 
 /// Answer to a [`Check`].
 #[derive(Debug)]
-pub(crate) enum Finding {
+pub(crate) enum CheckResult {
     /// Nothing follows the place.
     Current,
     /// Messages that follow the place without a gap, each with whether it is for this client, and
@@ -208,7 +208,7 @@ struct Cursor {
     is_joined: bool,
     is_checking: bool,
     /// Whether the client knows the place.
-    is_told: bool,
+    is_announced: bool,
     need: Option<Need>,
     /// Offset of the head in the last answer, until the cursor is there.
     goal: Option<u64>,
@@ -237,7 +237,7 @@ pub(crate) struct Cursors {
 
 /// Result of a message that is next in the outbox.
 #[derive(Debug, Default)]
-pub(crate) struct Passage {
+pub(crate) struct CursorStep {
     /// The message, if it is to be written.
     pub(crate) due: Option<Push>,
     /// Early message that follows it.
@@ -247,17 +247,24 @@ pub(crate) struct Passage {
 impl Cursors {
     /// Begins streams, or begins them again. They rest until the returned request is confirmed, so
     /// the answer to the client separates an old start from the new one.
-    pub(crate) fn open_all(&mut self, openings: Vec<Opening>) -> Request {
+    pub(crate) fn open_all(&mut self, openings: Vec<StreamOpening>) -> Request {
         self.requests += 1;
-        openings
-            .into_iter()
-            .for_each(|opening| self.open(opening, Request(self.requests)));
-        Request(self.requests)
+        let request = Request(self.requests);
+
+        for opening in openings {
+            self.open(opening, request);
+        }
+        request
     }
 
     /// Begins a stream as part of a request.
-    pub(crate) fn open(&mut self, Opening { name, start, place }: Opening, request: Request) {
+    pub(crate) fn open(
+        &mut self,
+        StreamOpening { name, start, place }: StreamOpening,
+        request: Request,
+    ) {
         self.remove(&name);
+
         let (phase, floor) = match (start, place) {
             (Start::Now, Place::At(position)) => (Phase::Starting, position.offset),
             (Start::Last(_), Place::At(position)) => {
@@ -266,28 +273,26 @@ impl Cursors {
             (Start::Now, Place::Awaited { .. }) => (Phase::Starting, 0),
             _ => (Phase::CatchingUp { recovered: true }, 0),
         };
-        let at = self.find(&name).unwrap_or_else(|at| at);
-        let (is_joined, is_checking, is_told, need, goal, early) =
-            (false, false, true, None, None, Vec::new());
+        let cursor = Cursor {
+            name,
+            request,
+            place,
+            phase,
+            is_joined: false,
+            is_checking: false,
+            is_announced: true,
+            need: None,
+            goal: None,
+            floor,
+            early: Vec::new(),
+        };
+
         // Most clients have one stream.
-        self.cursors
-            .reserve_exact(usize::from(self.cursors.is_empty()));
-        self.cursors.insert(
-            at,
-            Cursor {
-                name,
-                request,
-                place,
-                phase,
-                is_joined,
-                is_checking,
-                is_told,
-                need,
-                goal,
-                floor,
-                early,
-            },
-        );
+        if self.cursors.is_empty() {
+            self.cursors.reserve_exact(1);
+        }
+        let at = self.find(&cursor.name).unwrap_or_else(|at| at);
+        self.cursors.insert(at, cursor);
     }
 
     /// Begins a stream whose rule is newer than the subscription, unless it has a cursor.
@@ -295,15 +300,17 @@ impl Cursors {
         if self.has(name) {
             return;
         }
+
         let place = Place::Unknown {
             reason: GapReason::NoPosition,
             last: 0,
         };
-        self.open_all(vec![Opening {
+        self.open_all(vec![StreamOpening {
             name: name.into(),
             start: Start::AfterGap(None),
             place,
         }]);
+
         let at = self.find(name).expect("it was just opened");
         self.cursors[at].is_joined = true;
         self.want(at, Need::Fresh);
@@ -364,14 +371,18 @@ impl Cursors {
                 .iter_mut()
                 .filter(|cursor| cursor.request == request)
             {
-                (cursor.is_joined, cursor.need, self.is_due) = (true, Some(Need::Fresh), true);
+                cursor.is_joined = true;
+                cursor.need = Some(Need::Fresh);
+                self.is_due = true;
             }
         }
     }
 
     /// Asks for the heads of all streams. Nothing else reveals a lost last message.
     pub(crate) fn check_all(&mut self, need: Need) {
-        (0..self.cursors.len()).for_each(|at| self.want(at, need));
+        for at in 0..self.cursors.len() {
+            self.want(at, need);
+        }
     }
 
     fn want(&mut self, at: usize, need: Need) {
@@ -381,39 +392,44 @@ impl Cursors {
 
     /// Decides about the next message of the outbox. With `follows_all`, a message of an unknown
     /// stream begins that stream: its rule is newer than the subscription.
-    pub(crate) fn pass(&mut self, push: Push, follows_all: bool) -> Passage {
-        self.fed -= usize::from(push.origin != Origin::Live);
+    pub(crate) fn pass(&mut self, push: Push, follows_all: bool) -> CursorStep {
+        if push.origin != Origin::Live {
+            self.fed -= 1;
+        }
+
         let Some((topic, link)) = push.tail.stored() else {
-            if let Some(link) = push
-                .tail
-                .link()
-                .filter(|_| self.rejected.len() < REJECTED_MAX)
+            if let Some(link) = push.tail.link()
+                && self.rejected.len() < REJECTED_MAX
             {
                 self.rejected.push(link.position);
             }
-            return Passage {
+            return CursorStep {
                 due: Some(push),
                 successor: None,
             };
         };
+
         let name = topic.unwrap_or(INBOX);
         if follows_all && push.origin == Origin::Live {
             self.open_late(name);
         }
         let Ok(at) = self.find(name) else {
-            return Passage {
+            return CursorStep {
                 due: (push.origin == Origin::Live).then_some(push),
                 successor: None,
             };
         };
+
         if !self.cursors[at].is_joined || self.cursors[at].place != Place::At(link.previous()) {
             self.hold(at, link, push);
-            return Passage::default();
+            return CursorStep::default();
         }
+
         let is_meant = push.origin != Origin::ForOthers && !self.rejected.contains(&link.position);
         let cursor = &mut self.cursors[at];
-        (cursor.place, cursor.is_told) = (Place::At(link.position), is_meant);
-        Passage {
+        cursor.place = Place::At(link.position);
+        cursor.is_announced = is_meant;
+        CursorStep {
             due: is_meant.then_some(push),
             successor: self.successor(at),
         }
@@ -425,25 +441,26 @@ impl Cursors {
         if push.origin != Origin::Live {
             return;
         }
+
         if matches!(cursor.place, Place::At(position) if link.position.offset <= position.offset) {
             let is_unwanted = link.position.offset <= cursor.floor;
-            settle(
-                push.ticket,
-                if is_unwanted {
-                    TargetStatus::Gone
-                } else {
-                    TargetStatus::Written
-                },
-            );
+            let status = if is_unwanted {
+                TargetStatus::Gone
+            } else {
+                TargetStatus::Written
+            };
+            settle(push.ticket, status);
             // The message may also be from a history that has replaced the client's.
             return self.want(at, Need::Routine);
         }
+
         if cursor.early.len() >= EARLY_MAX.get()
             || self.early_bytes + push.tail.bytes() > EARLY_BYTES_MAX
         {
             settle(push.ticket, TargetStatus::Queued);
             return self.want(at, Need::Fresh);
         }
+
         self.early_bytes += push.tail.bytes();
         cursor.early.push((link, push));
         self.want(at, Need::AfterGrace);
@@ -458,6 +475,7 @@ impl Cursors {
         if cursor.early.is_empty() {
             return None;
         }
+
         let next = cursor
             .early
             .iter()
@@ -465,6 +483,7 @@ impl Cursors {
         let next = next.map(|next| cursor.early.swap_remove(next).1);
         self.early_bytes -=
             cursor.drop_early(position.offset) + next.as_ref().map_or(0, |push| push.tail.bytes());
+
         if cursor.early.is_empty() && cursor.need == Some(Need::AfterGrace) {
             cursor.need = None;
         }
@@ -491,6 +510,7 @@ impl Cursors {
         if !self.is_due || self.is_feeding() {
             return None;
         }
+
         let check = self.cursors.iter_mut().find_map(Cursor::check);
         self.is_due = check.is_some();
         check
@@ -500,9 +520,10 @@ impl Cursors {
     pub(crate) fn apply(
         &mut self,
         check: &Check,
-        finding: Finding,
+        finding: CheckResult,
     ) -> (Vec<StreamNotice>, Vec<Push>) {
-        let (mut notices, mut pushes) = (Vec::new(), Vec::new());
+        let mut notices = Vec::new();
+        let mut pushes = Vec::new();
         let Some(at) = self
             .find(&check.name)
             .ok()
@@ -510,18 +531,22 @@ impl Cursors {
         else {
             return (notices, pushes);
         };
+
         // The next attempt of a refused subscription needs the position again.
-        if !matches!(finding, Finding::Left) {
+        if !matches!(finding, CheckResult::Left) {
             self.drop_spare(&check.name);
         }
+
         let cursor = &mut self.cursors[at];
-        (cursor.is_checking, self.is_due) = (false, true);
+        cursor.is_checking = false;
+        self.is_due = true;
+
         match finding {
-            Finding::Skipped if check.need == Need::Local => cursor.advance(&mut notices),
-            Finding::Skipped if cursor.early.is_empty() => {}
-            Finding::Skipped => cursor.need = Some(Need::Fresh),
-            Finding::Current => cursor.finish(&mut notices),
-            Finding::Messages(messages, head) => {
+            CheckResult::Skipped if check.need == Need::Local => cursor.advance(&mut notices),
+            CheckResult::Skipped if cursor.early.is_empty() => {}
+            CheckResult::Skipped => cursor.need = Some(Need::Fresh),
+            CheckResult::Current => cursor.finish(&mut notices),
+            CheckResult::Messages(messages, head) => {
                 // A segment in memory knows only the head of its time.
                 cursor.goal = cursor.goal.max(Some(head));
                 self.fed += messages.len();
@@ -531,40 +556,45 @@ impl Cursors {
                         .map(|(tail, is_meant)| Push::stored(tail, is_meant)),
                 );
             }
-            Finding::Gap(position) => {
+            CheckResult::Gap(position) => {
                 if cursor.place == check.place {
                     cursor.skip_to(position, &mut notices);
                 }
-                (cursor.goal, cursor.need) = (None, Some(Need::Fresh));
+                cursor.goal = None;
+                cursor.need = Some(Need::Fresh);
             }
-            Finding::Start(position) => {
-                (cursor.place, cursor.floor, cursor.need) =
-                    (Place::At(position), position.offset, Some(Need::Fresh));
+            CheckResult::Start(position) => {
+                cursor.place = Place::At(position);
+                cursor.floor = position.offset;
+                cursor.need = Some(Need::Fresh);
                 if cursor.phase == Phase::Starting {
                     cursor.finish(&mut notices);
                 }
             }
-            Finding::Failed => {
+            CheckResult::Failed => {
                 self.early_bytes -= cursor.drop_early(u64::MAX);
                 cursor.need = cursor.need.max(Some(check.need.min(Need::Fresh)));
             }
-            Finding::NotStored | Finding::Left => {
-                if matches!(finding, Finding::NotStored) {
+            CheckResult::NotStored | CheckResult::Left => {
+                if matches!(finding, CheckResult::NotStored) {
                     cursor.end(&mut notices);
                 }
                 self.remove(&check.name);
                 return (notices, pushes);
             }
         }
-        pushes.splice(..0, self.successor(at));
+
+        if let Some(next) = self.successor(at) {
+            pushes.insert(0, next);
+        }
         (notices, pushes)
     }
 
     /// Drops all messages, because the connection ends. The client gets them from the store.
     pub(crate) fn drop_messages(&mut self) {
-        self.cursors
-            .iter_mut()
-            .for_each(|cursor| self.early_bytes -= cursor.drop_early(u64::MAX));
+        for cursor in &mut self.cursors {
+            self.early_bytes -= cursor.drop_early(u64::MAX);
+        }
         self.fed = 0;
     }
 }
@@ -574,6 +604,7 @@ impl Cursor {
         if self.is_checking || !self.is_joined {
             return None;
         }
+
         let need = match (self.place, self.goal) {
             (Place::At(_), _) if self.phase == Phase::Starting => Need::Local,
             (Place::Unknown { last: 0, .. }, _) if !self.early.is_empty() => Need::Local,
@@ -581,6 +612,7 @@ impl Cursor {
             (_, Some(_)) => Need::NextPage,
             (_, None) => self.need.take()?,
         };
+
         self.is_checking = true;
         Some(Check {
             name: Arc::clone(&self.name),
@@ -607,11 +639,14 @@ impl Cursor {
     /// Tells the client that it has reached the head.
     fn finish(&mut self, notices: &mut Vec<StreamNotice>) {
         match std::mem::replace(&mut self.phase, Phase::Live) {
-            Phase::Starting => self.tell(NoticeKind::Synced { recovered: false }, notices),
-            Phase::CatchingUp { recovered } => self.tell(NoticeKind::Synced { recovered }, notices),
-            Phase::Live if self.is_told => {}
-            Phase::Live => self.tell(NoticeKind::Moved, notices),
+            Phase::Starting => self.notify(NoticeKind::Synced { recovered: false }, notices),
+            Phase::CatchingUp { recovered } => {
+                self.notify(NoticeKind::Synced { recovered }, notices)
+            }
+            Phase::Live if self.is_announced => {}
+            Phase::Live => self.notify(NoticeKind::Moved, notices),
         }
+
         self.goal = None;
         if !self.early.is_empty() {
             self.need = self.need.max(Some(Need::AfterGrace));
@@ -624,34 +659,36 @@ impl Cursor {
             Place::Unknown { reason, .. } => reason,
             Place::Awaited { .. } => GapReason::NoPosition,
         };
+
         if self.phase != Phase::Live {
             self.phase = Phase::CatchingUp { recovered: false };
         }
         self.need = Some(Need::Fresh);
-        self.tell(NoticeKind::Gap(reason), notices);
+        self.notify(NoticeKind::Gap(reason), notices);
     }
 
     /// Tells the client that its stream is not stored.
     fn end(&mut self, notices: &mut Vec<StreamNotice>) {
-        let synced = (self.phase != Phase::Live).then_some(NoticeKind::Synced { recovered: false });
         self.place = Place::Unknown {
             reason: GapReason::NotStored,
             last: 0,
         };
-        [NoticeKind::Gap(GapReason::NotStored)]
-            .into_iter()
-            .chain(synced)
-            .for_each(|kind| self.tell(kind, notices));
+
+        self.notify(NoticeKind::Gap(GapReason::NotStored), notices);
+        if self.phase != Phase::Live {
+            self.notify(NoticeKind::Synced { recovered: false }, notices);
+        }
     }
 
-    fn tell(&mut self, kind: NoticeKind, notices: &mut Vec<StreamNotice>) {
+    fn notify(&mut self, kind: NoticeKind, notices: &mut Vec<StreamNotice>) {
         let position = if let Place::At(position) = self.place {
             Some(position)
         } else {
             None
         };
         let topic = Some(Arc::clone(&self.name)).filter(|name| **name != *INBOX);
-        self.is_told = true;
+
+        self.is_announced = true;
         notices.push(StreamNotice {
             topic,
             position,
@@ -669,6 +706,7 @@ impl Cursor {
             bytes += push.tail.bytes();
             settle(push.ticket, TargetStatus::Queued);
         }
+
         if self.early.is_empty() {
             self.early = Vec::new();
         }

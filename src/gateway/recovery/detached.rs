@@ -33,14 +33,21 @@ struct State {
     clients: HashMap<Serial, FormerClient, Hashing>,
     /// Hash of the user, and serial, of every entry.
     by_user: BTreeSet<(u64, Serial)>,
-    /// Expiry and serial of the clients that have resumed, the oldest first.
-    moves: VecDeque<(u64, Serial)>,
-    /// Expiry and serial of the detached clients of each app, the oldest first; some may have
-    /// resumed since. The default app has the empty id. Times are in milliseconds since the gateway
-    /// started.
-    by_app: BTreeMap<String, VecDeque<(u64, Serial)>>,
+    /// Clients that have resumed, the oldest first.
+    moves: VecDeque<Expiry>,
+    /// Detached clients of each app, the oldest first; some may have resumed since. The default app
+    /// has the empty id.
+    by_app: BTreeMap<String, VecDeque<Expiry>>,
     /// End of the subscriptions of clients that closed their sockets themselves.
-    topics_due: VecDeque<(u64, Serial)>,
+    topics_due: VecDeque<Expiry>,
+}
+
+/// Entry of a queue of deadlines.
+#[derive(Debug, Clone, Copy)]
+struct Expiry {
+    /// Milliseconds since the gateway started.
+    at_ms: u64,
+    serial: Serial,
 }
 
 /// Client whose connection here has ended.
@@ -51,44 +58,52 @@ pub(crate) struct FormerClient {
     pub(crate) location: ClientLocation,
 }
 
-/// Location of a client whose connection here has ended.
+/// Location of a client that has or had a connection here.
 #[derive(Debug, Clone)]
 pub(crate) enum ClientLocation {
-    /// The client is detached, and may resume.
-    Away(Arc<Handle>),
+    /// The client is at this gateway. In [`DetachedClients`] it is detached, and may resume.
+    Here(Arc<Handle>),
     /// The client has resumed with this connection.
     Moved(ConnectionId),
 }
 
 impl DetachedClients {
-    /// Adds a client that may resume until `until_ms`, unless it has resumed already. Beyond `most`
+    /// Adds a client that may resume until `until_ms`, unless it has resumed already. Beyond `max`
     /// detached clients, the app with the most loses its oldest; returns their serials.
-    pub(crate) fn enter(&self, handle: &Arc<Handle>, until_ms: u64, most: usize) -> Vec<Serial> {
-        let (state, serial) = (&mut *self.state.lock(), handle.serial());
+    pub(crate) fn enter(&self, handle: &Arc<Handle>, until_ms: u64, max: usize) -> Vec<Serial> {
+        let state = &mut *self.state.lock();
+        let serial = handle.serial();
         if state.clients.contains_key(&serial) {
             return Vec::new();
         }
+
         let mut forgotten = Vec::new();
-        while state.clients.len() - state.moves.len() >= most.min(DETACHED_MAX.get())
-            && let Some((_, oldest)) = state
+        while state.clients.len() - state.moves.len() >= max.min(DETACHED_MAX.get())
+            && let Some(oldest) = state
                 .by_app
                 .values_mut()
                 .max_by_key(|of| of.len())
                 .and_then(VecDeque::pop_front)
         {
-            forgotten.extend(state.finish(oldest));
+            if state.finish(oldest.serial) {
+                forgotten.push(oldest.serial);
+            }
         }
+
         let user = &handle.client.user;
         state.insert(FormerClient {
             serial,
             user: Arc::clone(user),
-            location: ClientLocation::Away(Arc::clone(handle)),
+            location: ClientLocation::Here(Arc::clone(handle)),
         });
         state
             .by_app
             .entry(scope::app_of(user).unwrap_or_default().to_owned())
             .or_default()
-            .push_back((until_ms, serial));
+            .push_back(Expiry {
+                at_ms: until_ms,
+                serial,
+            });
         forgotten
     }
 
@@ -102,8 +117,12 @@ impl DetachedClients {
     pub(crate) fn moved(&self, user: &str, serial: Serial, to: ConnectionId, until_ms: u64) {
         let state = &mut *self.state.lock();
         if !state.has_moved(serial) {
-            state.moves.push_back((until_ms, serial));
+            state.moves.push_back(Expiry {
+                at_ms: until_ms,
+                serial,
+            });
         }
+
         state.insert(FormerClient {
             serial,
             user: user.into(),
@@ -113,7 +132,10 @@ impl DetachedClients {
 
     /// Ends the subscriptions of a client at this time, before its entry expires.
     pub(crate) fn leaves_topics(&self, serial: Serial, at_ms: u64) {
-        self.state.lock().topics_due.push_back((at_ms, serial));
+        self.state
+            .lock()
+            .topics_due
+            .push_back(Expiry { at_ms, serial });
     }
 
     /// Location of the client that had this connection.
@@ -132,7 +154,8 @@ impl DetachedClients {
 
     /// Clients of a user, the oldest connection first.
     pub(crate) fn of_user(&self, user: &str) -> Vec<FormerClient> {
-        let (state, hash) = (self.state.lock(), UserFilter::hash(user));
+        let state = self.state.lock();
+        let hash = UserFilter::hash(user);
         let clients = state
             .by_user
             .range((hash, 0)..=(hash, Serial::MAX))
@@ -156,7 +179,7 @@ impl DetachedClients {
     /// Detached client that had this connection.
     pub(crate) fn get(&self, serial: Serial) -> Option<Arc<Handle>> {
         match self.find(serial)? {
-            ClientLocation::Away(handle) => Some(handle),
+            ClientLocation::Here(handle) => Some(handle),
             ClientLocation::Moved(_) => None,
         }
     }
@@ -169,9 +192,9 @@ impl DetachedClients {
             .get(app.unwrap_or_default())
             .into_iter()
             .flatten()
-            .map(|(_, serial)| *serial);
+            .map(|entry| entry.serial);
         let mut serials: Vec<Serial> = of_app
-            .filter(|serial| state.away(*serial).is_some())
+            .filter(|serial| state.detached(*serial).is_some())
             .collect();
         serials.sort_unstable();
         serials
@@ -189,37 +212,46 @@ impl DetachedClients {
             .by_app
             .extract_if(.., |app, _| !app.is_empty() && is_over(app))
             .collect();
-        ended
-            .into_iter()
-            .flat_map(|(_, entries)| entries)
-            .filter_map(|(_, serial)| state.finish(serial))
-            .collect()
+
+        let mut leaving = Vec::new();
+        for entry in ended.into_iter().flat_map(|(_, entries)| entries) {
+            if state.finish(entry.serial) {
+                leaving.push(entry.serial);
+            }
+        }
+        leaving
     }
 
     /// Removes expired entries. Returns the serials of the clients whose subscriptions end now.
     pub(crate) fn expire(&self, now_ms: u64) -> Vec<Serial> {
-        let (state, is_due) = (
-            &mut *self.state.lock(),
-            |(due_ms, _): &mut (u64, Serial)| *due_ms <= now_ms,
-        );
-        let (mut leaving, mut expired) = (Vec::new(), Vec::new());
-        while let Some((_, serial)) = state.topics_due.pop_front_if(is_due) {
+        let state = &mut *self.state.lock();
+        let is_due = |entry: &mut Expiry| entry.at_ms <= now_ms;
+
+        let mut leaving = Vec::new();
+        while let Some(Expiry { serial, .. }) = state.topics_due.pop_front_if(is_due) {
             // The subscriptions of a client that was removed have ended already.
             let is_awaited = state
-                .away(serial)
+                .detached(serial)
                 .is_some_and(|handle| handle.awaits_hand_over());
-            leaving.extend((state.clients.contains_key(&serial) && !is_awaited).then_some(serial));
+            if state.clients.contains_key(&serial) && !is_awaited {
+                leaving.push(serial);
+            }
         }
+
+        let mut expired = Vec::new();
         state.by_app.retain(|_, entries| {
-            expired.extend(std::iter::from_fn(|| entries.pop_front_if(is_due)));
+            while let Some(entry) = entries.pop_front_if(is_due) {
+                expired.push(entry.serial);
+            }
             !entries.is_empty()
         });
-        leaving.extend(
-            expired
-                .into_iter()
-                .filter_map(|(_, serial)| state.finish(serial)),
-        );
-        while let Some((_, serial)) = state.moves.pop_front_if(is_due) {
+        for serial in expired {
+            if state.finish(serial) {
+                leaving.push(serial);
+            }
+        }
+
+        while let Some(Expiry { serial, .. }) = state.moves.pop_front_if(is_due) {
             state.remove(serial);
         }
         leaving
@@ -241,20 +273,24 @@ impl State {
     }
 
     fn has_moved(&self, serial: Serial) -> bool {
-        self.clients.contains_key(&serial) && self.away(serial).is_none()
+        self.clients.contains_key(&serial) && self.detached(serial).is_none()
     }
 
-    fn away(&self, serial: Serial) -> Option<&Arc<Handle>> {
+    fn detached(&self, serial: Serial) -> Option<&Arc<Handle>> {
         match &self.clients.get(&serial)?.location {
-            ClientLocation::Away(handle) => Some(handle),
+            ClientLocation::Here(handle) => Some(handle),
             ClientLocation::Moved(_) => None,
         }
     }
 
-    /// Removes a client that is still detached, and ends its time to resume. Returns its serial.
-    fn finish(&mut self, serial: Serial) -> Option<Serial> {
-        self.away(serial)?.stop(None);
+    /// Removes a client and ends its time to resume. Returns `false` unless it was still detached.
+    fn finish(&mut self, serial: Serial) -> bool {
+        let Some(handle) = self.detached(serial) else {
+            return false;
+        };
+
+        handle.stop(None);
         self.remove(serial);
-        Some(serial)
+        true
     }
 }

@@ -29,9 +29,9 @@ impl ConnectionTable {
             DetachedAsk::Of(who) => DetachedAnswer::Of(self.name_detached(who)),
             DetachedAsk::Missed(pushes) => {
                 for push in pushes {
-                    self.former_clients(&push.who)
-                        .iter()
-                        .for_each(|client| self.note_missed(client, push));
+                    for client in &self.former_clients(&push.who) {
+                        self.note_missed(client, push);
+                    }
                 }
                 DetachedAnswer::Noted
             }
@@ -56,13 +56,14 @@ impl ConnectionTable {
         let clients = self.former_clients(who);
         let (unnamed, named) = clients.split_at(clients.len().saturating_sub(NAMED_MAX.get()));
         for client in unnamed {
-            if let ClientLocation::Away(handle) = &client.location {
+            if let ClientLocation::Here(handle) = &client.location {
                 handle.record_miss();
             }
         }
+
         let id = |client: &FormerClient| {
             let epoch = match &client.location {
-                ClientLocation::Away(handle) => handle.grant()?.epoch,
+                ClientLocation::Here(handle) => handle.grant()?.epoch,
                 // A serial names the same client in every session of this process.
                 ClientLocation::Moved(_) => *self.epochs.pin().iter().max()?,
             };
@@ -83,26 +84,28 @@ impl ConnectionTable {
         let is_meant = |handle: &Handle| {
             push.devices.is_empty() || push.devices.contains(&handle.client.device)
         };
-        if let ClientLocation::Away(handle) = &client.location
+        if let ClientLocation::Here(handle) = &client.location
             && (!is_meant(handle) || handle.record_miss())
         {
             return;
         }
+
         let Some(ClientLocation::Moved(to)) = self.detached().find(client.serial) else {
             return;
         };
-        let pick = BroadcastFilter {
+        let filter = BroadcastFilter {
             devices: push.devices.as_slice().into(),
             ..BroadcastFilter::default()
         };
         if self.late_broadcasts().missed(
             client.serial,
             push.resolved,
-            &pick,
+            &filter,
             [UNKNOWN_MESSAGE].into_iter(),
         ) {
             return;
         }
+
         if let Some(next) = self.get(to.serial)
             && is_meant(&next)
             && next

@@ -41,14 +41,16 @@ impl EventCache {
         events.bytes += bytes(&event);
         events.bytes -= events.by_topic.get(&topic).map_or(0, bytes);
         events.by_topic.insert(topic, event, now_ms + LIFETIME_MS);
-        while let Some((_, oldest)) = events
-            .by_topic
-            .pop_if_full(if events.bytes > APP_BYTES_MAX {
+
+        loop {
+            let stores_max = if events.bytes > APP_BYTES_MAX {
                 0
             } else {
                 APP_STORES_MAX
-            })
-        {
+            };
+            let Some((_, oldest)) = events.by_topic.pop_if_full(stores_max) else {
+                break;
+            };
             events.bytes -= bytes(&oldest);
         }
     }

@@ -49,6 +49,7 @@ impl KeyedMessagesOfApps {
             self.swept = Some(now);
             self.sweep(now, limits);
         }
+
         let app = app.unwrap_or_default();
         if !self.apps.contains_key(app) {
             self.apps.insert(app.to_owned(), KeyedMessages::default());
@@ -89,6 +90,7 @@ impl KeyedMessagesOfApps {
                 taken.make_room(now, remembered_max);
                 !bodies.is_empty() || taken.len() > 0
             });
+
             let entries: usize = self
                 .apps
                 .values()
@@ -142,6 +144,7 @@ impl KeyedMessages {
         limits: &PeerLimits,
     ) -> bool {
         make_room(&mut self.bodies, now, limits);
+
         let id = id_digest(id);
         let is_same = self.body(&id, now).is_none_or(|known| known == digest);
         if is_same {
@@ -165,6 +168,7 @@ impl KeyedMessages {
         if let Some(first) = self.taken.get(&key, now) {
             return Some(Arc::clone(first));
         }
+
         self.taken.make_room(now, limits.remembered_max);
         self.taken
             .insert(key, Arc::clone(progress), now + limits.remembered_for);
@@ -192,6 +196,7 @@ impl KeyedMessages {
                     reply = Some(Err(ReplyError::Dropped));
                 }
             }
+
             let left_ms = u32::try_from(millis(expiry - now)).unwrap_or(u32::MAX);
             messages.push(KeyedMessage {
                 id,
@@ -209,7 +214,8 @@ impl KeyedMessages {
     pub(crate) fn inherit(
         &mut self,
         serial: Serial,
-        (earlier, missed): (Vec<KeyedMessage>, &Missed),
+        earlier: Vec<KeyedMessage>,
+        missed: &Missed,
         now: Instant,
         limits: &PeerLimits,
     ) -> Inheritance {
@@ -221,17 +227,19 @@ impl KeyedMessages {
             .collect();
 
         for message in earlier {
-            let key = (serial, message.id);
+            let id = message.id;
+            let key = (serial, id);
             let expiry =
                 now + Duration::from_millis(message.left_ms.into()).min(limits.remembered_for);
             if !self.adopt_body(&message, expiry, now, limits) {
                 continue;
             }
+
             if let Some(of_replay) = replay.get_mut(&message.id) {
                 *of_replay = expiry;
             } else if let Some(progress) = progress_if_received(message, missed.complete) {
                 if self.taken.get(&key, now).is_some() {
-                    inheritance.repeated.insert(key.1, Arc::clone(&progress));
+                    inheritance.repeated.insert(id, Arc::clone(&progress));
                 }
                 self.taken.insert(key, progress, expiry);
             }
@@ -246,6 +254,7 @@ impl KeyedMessages {
                 inheritance.replayed.insert(id, progress);
             }
         }
+
         self.taken.make_room(now, limits.remembered_max + 1);
         inheritance
     }
@@ -272,6 +281,7 @@ impl KeyedMessages {
         if let Some(known) = self.body(&message.id, now) {
             return known == digest;
         }
+
         make_room(&mut self.bodies, now, limits);
         self.bodies.insert(message.id, (digest, expiry), expiry);
         true
@@ -340,10 +350,10 @@ impl Copies {
         copies
     }
 
-    /// Removes expired entries, and the oldest ones until fewer than `most` are left.
-    fn make_room(&mut self, now: Instant, most: usize) {
+    /// Removes expired entries, and the oldest ones until fewer than `max` are left.
+    fn make_room(&mut self, now: Instant, max: usize) {
         while let Some(&(expiry, serial, id)) = self.by_expiry.first()
-            && (expiry <= now || self.len() >= most)
+            && (expiry <= now || self.len() >= max)
         {
             self.by_expiry.pop_first();
             self.by_connection.remove(&(serial, id));
@@ -353,11 +363,9 @@ impl Copies {
 
 /// Removes expired entries, and makes room for one more.
 fn make_room<V>(entries: &mut ExpiringMap<ShortId, V, Instant>, now: Instant, limits: &PeerLimits) {
-    while entries
-        .pop_expired(now)
-        .or_else(|| entries.pop_if_full(limits.remembered_max))
-        .is_some()
-    {}
+    while entries.pop_expired(now).is_some() || entries.pop_if_full(limits.remembered_max).is_some()
+    {
+    }
 }
 
 #[cfg(test)]
@@ -434,7 +442,7 @@ mod tests {
                     complete,
                     ..Missed::default()
                 };
-                keyed.inherit(serial + 1, (earlier, &missed), Instant::now(), &limits);
+                keyed.inherit(serial + 1, earlier, &missed, Instant::now(), &limits);
             }
             let has = |status| {
                 keyed
@@ -455,13 +463,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_messages_of_busy_apps_displace_none_of_a_quiet_one() {
-        let (limits, mut apps) = (
-            PeerLimits {
-                remembered_max: 16,
-                ..PeerLimits::default()
-            },
-            KeyedMessagesOfApps::default(),
-        );
+        let limits = PeerLimits {
+            remembered_max: 16,
+            ..PeerLimits::default()
+        };
+        let mut apps = KeyedMessagesOfApps::default();
         let mut is_new = |app: &str, serial| {
             let now = Instant::now();
             apps.of(Some(app), now, &limits)

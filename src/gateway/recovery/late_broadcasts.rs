@@ -35,7 +35,7 @@ const MISSED_MAX: Limit = Limit::new("late_broadcasts", 64);
 /// Broadcasts that arrived here, and clients that have moved to other gateways.
 #[derive(Debug, Default)]
 pub(crate) struct LateBroadcasts {
-    had: Lock<SeenBroadcasts>,
+    seen: Lock<SeenBroadcasts>,
     elsewhere: Lock<MovedClients>,
     /// Senders that know this revision know the new gateway of every moved client.
     known_at: AtomicU64,
@@ -57,7 +57,7 @@ struct MovedClients {
     clients: ExpiringMap<Serial, MovedClient, u64>,
     by_topic: HashMap<Arc<str>, Vec<Serial>, Hashing>,
     /// Clients with broadcasts to report.
-    untold: Vec<Serial>,
+    unreported: Vec<Serial>,
 }
 
 /// Client that has moved to another gateway.
@@ -89,64 +89,66 @@ impl LateBroadcasts {
     /// arrived before, so that no client gets it again: a sender that knows this process and an
     /// earlier one at the same address sends it to both. For a message with a key it is always
     /// `true`, because each connection remembers those that it had.
-    pub(crate) fn note(
-        &self,
-        &Message {
-            ref id, is_keyed, ..
-        }: &Message,
-        resolved: Revision,
-    ) -> bool {
-        let SeenBroadcasts { hashing, known } = &mut *self.had.lock();
-        let hash = hashing.hash_one(&**id);
+    pub(crate) fn note(&self, message: &Message, resolved: Revision) -> bool {
+        let SeenBroadcasts { hashing, known } = &mut *self.seen.lock();
+        let hash = hashing.hash_one(&*message.id);
         if let Some(before) = known.get_mut(&hash) {
-            if is_keyed {
+            if message.is_keyed {
                 *before = resolved.max(*before);
             }
-            return is_keyed;
+            return message.is_keyed;
         }
+
         known.pop_if_full(SEEN_MAX.get());
         known.insert(hash, resolved, ());
         true
     }
 
     /// Whether this message arrived from a sender that knew this revision.
-    pub(crate) fn had(&self, id: &str, known_at: Revision) -> bool {
-        let had = self.had.lock();
-        had.known
-            .get(&had.hashing.hash_one(id))
+    pub(crate) fn has_seen(&self, id: &str, known_at: Revision) -> bool {
+        let seen = self.seen.lock();
+        seen.known
+            .get(&seen.hashing.hash_one(id))
             .is_some_and(|resolved| *resolved >= known_at)
     }
 
     /// Adds a client that has moved, until `until_ms`. The table of detached clients limits the
     /// number of moves.
-    pub(crate) fn left(&self, gone: MovedClient, until_ms: u64) {
+    pub(crate) fn left(&self, moved: MovedClient, until_ms: u64) {
         let mut elsewhere = self.elsewhere.lock();
-        let serial = gone.id.serial;
-        for topic in &gone.topics {
+        let serial = moved.id.serial;
+        for topic in &moved.topics {
             elsewhere
                 .by_topic
                 .entry(Arc::clone(topic))
                 .or_default()
                 .push(serial);
         }
+
         self.known_at
-            .fetch_max(gone.onward.known_at, Ordering::SeqCst);
-        elsewhere.clients.insert(serial, gone, until_ms);
+            .fetch_max(moved.onward.known_at, Ordering::SeqCst);
+        elsewhere.clients.insert(serial, moved, until_ms);
     }
 
     /// Returns the moved clients that may miss a broadcast to this topic, or to all clients,
     /// because its sender knew only this revision.
-    pub(crate) fn passed_by(&self, topic: Option<&Arc<str>>, resolved: Revision) -> Vec<Serial> {
+    pub(crate) fn moved_unnoticed(
+        &self,
+        topic: Option<&Arc<str>>,
+        resolved: Revision,
+    ) -> Vec<Serial> {
         if resolved >= self.known_at.load(Ordering::SeqCst) {
             return Vec::new();
         }
+
         let elsewhere = self.elsewhere.lock();
         let is_unknown = |serial: &Serial| {
             elsewhere
                 .clients
                 .get(serial)
-                .is_some_and(|gone| resolved < gone.onward.known_at)
+                .is_some_and(|moved| resolved < moved.onward.known_at)
         };
+
         let (app, name) = topic.map_or((None, ""), |topic| scope::split(topic));
         match topic.filter(|_| !name.is_empty()) {
             Some(topic) => elsewhere
@@ -161,7 +163,7 @@ impl LateBroadcasts {
                 let of_app = elsewhere
                     .clients
                     .iter()
-                    .filter(|(_, gone)| scope::app_of(&gone.user) == app);
+                    .filter(|(_, moved)| scope::app_of(&moved.user) == app);
                 of_app
                     .map(|(serial, _)| *serial)
                     .filter(is_unknown)
@@ -181,32 +183,37 @@ impl LateBroadcasts {
     ) -> bool {
         let mut elsewhere = self.elsewhere.lock();
         let MovedClients {
-            clients, untold, ..
+            clients,
+            unreported,
+            ..
         } = &mut *elsewhere;
-        let Some(gone) = clients.get_mut(&serial) else {
+        let Some(moved) = clients.get_mut(&serial) else {
             return false;
         };
-        let is_meant = filter.devices.is_empty() || filter.devices.contains(&gone.device);
+
+        let is_meant = filter.devices.is_empty() || filter.devices.contains(&moved.device);
         let is_excepted = filter
             .except
             .iter()
-            .any(|id| *id == gone.id || *id == gone.onward.connection);
-        if resolved >= gone.onward.known_at || !is_meant || is_excepted {
+            .any(|id| *id == moved.id || *id == moved.onward.connection);
+        if resolved >= moved.onward.known_at || !is_meant || is_excepted {
             return true;
         }
-        let is_first = gone.late.is_empty();
+
+        let is_first = moved.late.is_empty();
         for id in messages {
-            if gone.late.len() == MISSED_MAX.get() {
+            if moved.late.len() == MISSED_MAX.get() {
                 // The new gateway then takes all of them for missed.
-                gone.onward.known_at = Revision::MAX;
+                moved.onward.known_at = Revision::MAX;
                 break;
             }
-            if gone.late.iter().all(|late| **late != *id) {
-                gone.late.push(id.into());
+            if moved.late.iter().all(|late| **late != *id) {
+                moved.late.push(id.into());
             }
         }
-        if is_first && !gone.late.is_empty() {
-            untold.push(serial);
+
+        if is_first && !moved.late.is_empty() {
+            unreported.push(serial);
             self.news.notify_one();
         }
         true
@@ -216,33 +223,35 @@ impl LateBroadcasts {
     pub(crate) fn take(&self) -> Vec<LateBroadcastReport> {
         let mut elsewhere = self.elsewhere.lock();
         let MovedClients {
-            clients, untold, ..
+            clients,
+            unreported,
+            ..
         } = &mut *elsewhere;
+
         let report = |serial| {
-            let gone = clients.get_mut(&serial)?;
-            let (user, onward) = (Arc::clone(&gone.user), gone.onward.clone());
+            let moved = clients.get_mut(&serial)?;
             Some(LateBroadcastReport {
-                user,
-                onward,
-                messages: std::mem::take(&mut gone.late),
+                user: Arc::clone(&moved.user),
+                onward: moved.onward.clone(),
+                messages: std::mem::take(&mut moved.late),
             })
         };
-        untold.drain(..).filter_map(report).collect()
+        unreported.drain(..).filter_map(report).collect()
     }
 
     /// Removes clients whose time is over.
     pub(crate) fn expire(&self, now_ms: u64) {
         let mut elsewhere = self.elsewhere.lock();
-        while let Some(expired) = elsewhere.clients.pop_expired(now_ms) {
-            elsewhere.leave_topics(expired);
+        while let Some((serial, moved)) = elsewhere.clients.pop_expired(now_ms) {
+            elsewhere.leave_topics(serial, &moved);
         }
     }
 }
 
 impl MovedClients {
     /// Removes a former entry of `clients` from the index by topic.
-    fn leave_topics(&mut self, (serial, gone): (Serial, MovedClient)) {
-        for topic in &gone.topics {
+    fn leave_topics(&mut self, serial: Serial, moved: &MovedClient) {
+        for topic in &moved.topics {
             let Some(of_topic) = self.by_topic.get_mut(topic) else {
                 continue;
             };
@@ -258,7 +267,7 @@ impl MovedClients {
 mod tests {
     use super::*;
 
-    fn gone(serial: Serial, topics: &[&str], known_at: Revision) -> MovedClient {
+    fn moved(serial: Serial, topics: &[&str], known_at: Revision) -> MovedClient {
         let connection = ConnectionId { epoch: 9, serial };
         MovedClient {
             id: ConnectionId { epoch: 1, serial },
@@ -302,34 +311,37 @@ mod tests {
         assert!(!note("a", 10), "it came before");
         assert!(note("keyed", 9) && note("keyed", 10));
         assert!(
-            late_broadcasts.had("a", 9)
-                && late_broadcasts.had("keyed", 10)
-                && !late_broadcasts.had("a", 10)
-                && !late_broadcasts.had("c", 0)
+            late_broadcasts.has_seen("a", 9)
+                && late_broadcasts.has_seen("keyed", 10)
+                && !late_broadcasts.has_seen("a", 10)
+                && !late_broadcasts.has_seen("c", 0)
         );
-        (0..SEEN_MAX.get()).for_each(|n| assert!(note(&n.to_string(), 9)));
-        assert!(!late_broadcasts.had("a", 0) && late_broadcasts.had("0", 9));
+        for n in 0..SEEN_MAX.get() {
+            assert!(note(&n.to_string(), 9));
+        }
+        assert!(!late_broadcasts.has_seen("a", 0) && late_broadcasts.has_seen("0", 9));
     }
 
     #[test]
     fn a_broadcast_misses_clients_whose_move_its_sender_did_not_know() {
         let late_broadcasts = LateBroadcasts::default();
-        let (room, hall) = (Arc::from("room"), Arc::from("hall"));
-        late_broadcasts.left(gone(1, &["room", "hall"], 10), 100);
-        late_broadcasts.left(gone(2, &["room"], 20), 200);
-        assert_eq!(late_broadcasts.passed_by(Some(&room), 9), [1, 2]);
-        assert_eq!(late_broadcasts.passed_by(Some(&room), 10), [2]);
-        assert!(late_broadcasts.passed_by(Some(&hall), 10).is_empty());
-        assert_eq!(late_broadcasts.passed_by(None, 10), [2]);
-        assert!(late_broadcasts.passed_by(None, 20).is_empty());
+        let room = Arc::from("room");
+        let hall = Arc::from("hall");
+        late_broadcasts.left(moved(1, &["room", "hall"], 10), 100);
+        late_broadcasts.left(moved(2, &["room"], 20), 200);
+        assert_eq!(late_broadcasts.moved_unnoticed(Some(&room), 9), [1, 2]);
+        assert_eq!(late_broadcasts.moved_unnoticed(Some(&room), 10), [2]);
+        assert!(late_broadcasts.moved_unnoticed(Some(&hall), 10).is_empty());
+        assert_eq!(late_broadcasts.moved_unnoticed(None, 10), [2]);
+        assert!(late_broadcasts.moved_unnoticed(None, 20).is_empty());
         late_broadcasts.expire(100);
-        assert_eq!(late_broadcasts.passed_by(Some(&room), 0), [2]);
-        late_broadcasts.left(gone(3, &["hall"], 20), 300);
+        assert_eq!(late_broadcasts.moved_unnoticed(Some(&room), 0), [2]);
+        late_broadcasts.left(moved(3, &["hall"], 20), 300);
         late_broadcasts.expire(200);
         assert_eq!(
             (
-                late_broadcasts.passed_by(Some(&room), 0),
-                late_broadcasts.passed_by(Some(&hall), 0)
+                late_broadcasts.moved_unnoticed(Some(&room), 0),
+                late_broadcasts.moved_unnoticed(Some(&hall), 0)
             ),
             (vec![], vec![3])
         );
@@ -343,7 +355,7 @@ mod tests {
     #[test]
     fn a_missed_broadcast_is_reported_once_if_it_was_for_the_client() {
         let late_broadcasts = LateBroadcasts::default();
-        late_broadcasts.left(gone(1, &["room"], 10), 100);
+        late_broadcasts.left(moved(1, &["room"], 10), 100);
         let ids = |count: usize| {
             (0..count)
                 .map(|n| Arc::from(n.to_string()))

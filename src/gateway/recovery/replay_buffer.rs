@@ -18,7 +18,7 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 use switchboard_wire::recovery::Missed;
 
-use crate::connection::outbox::BufferLimits;
+use crate::connection::buffer_limits::BufferLimits;
 
 /// Bytes counted per message beside its payload.
 const MESSAGE_OVERHEAD: usize = 32;
@@ -42,8 +42,10 @@ pub(crate) struct ReplayBuffer {
     /// in milliseconds since the gateway started.
     waiting: VecDeque<(Arc<PushTail>, u64)>,
     size: Size,
-    /// Time of the last [`Self::free_aged`] with an effect, and number of messages sent since.
-    aged: (u64, u64),
+    /// Time of the last [`Self::free_aged`] with an effect.
+    aged_ms: u64,
+    /// Number of messages that were sent since then.
+    sent_since_aged: u64,
     /// Whether a broadcast is missing, so that the client has to start over.
     has_gap: bool,
     /// Whether a push for the client was not kept.
@@ -83,7 +85,8 @@ impl ReplayBuffer {
     pub(crate) fn sent(&mut self, tail: Arc<PushTail>, limits: BufferLimits) {
         self.size.add(&tail);
         self.sent.push_back(tail);
-        self.aged.1 += 1;
+        self.sent_since_aged += 1;
+
         while self.sent.len() > 1 && self.exceeds(limits) {
             self.forget_oldest();
         }
@@ -96,7 +99,9 @@ impl ReplayBuffer {
             .sent
             .drain(self.sent.len().saturating_sub(count)..)
             .collect();
-        unsent.iter().for_each(|tail| self.size.remove(tail));
+        for tail in &unsent {
+            self.size.remove(tail);
+        }
         unsent
     }
 
@@ -110,6 +115,7 @@ impl ReplayBuffer {
         let at = self.sent.len().checked_sub(newer + 1)?;
         let place = &mut self.sent[at];
         let other = Arc::new(other(place)?);
+
         self.size.add(&other);
         self.size.remove(place);
         Some(std::mem::replace(place, other))
@@ -120,6 +126,7 @@ impl ReplayBuffer {
         while self.sent.len() as u64 > missing {
             self.forget_oldest();
         }
+
         if self.sent.capacity() > IDLE_CAPACITY.max(4 * self.sent.len()) {
             self.sent.shrink_to_fit();
         }
@@ -127,10 +134,10 @@ impl ReplayBuffer {
 
     /// Drops sent messages that are older than `age_ms`, once in that time.
     pub(crate) fn free_aged(&mut self, now_ms: u64, age_ms: u64) {
-        let (aged_ms, newer) = self.aged;
-        if now_ms >= aged_ms + age_ms {
-            self.received(newer);
-            self.aged = (now_ms, 0);
+        if now_ms >= self.aged_ms + age_ms {
+            self.received(self.sent_since_aged);
+            self.aged_ms = now_ms;
+            self.sent_since_aged = 0;
         }
     }
 
@@ -152,6 +159,7 @@ impl ReplayBuffer {
         while !self.sent.is_empty() && self.exceeds(limits) {
             self.forget_oldest();
         }
+
         let fits = self.waiting.len() == 1 || !self.exceeds(limits);
         if !fits && let Some((tail, _)) = self.waiting.remove(place) {
             self.size.remove(&tail);
@@ -199,10 +207,12 @@ impl ReplayBuffer {
     /// wait.
     pub(crate) fn record_gap(&mut self) {
         self.has_gap = true;
-        self.waiting
-            .iter()
-            .filter(|(tail, _)| tail.is_shared())
-            .for_each(|(tail, _)| self.size.remove(tail));
+
+        for (tail, _) in &self.waiting {
+            if tail.is_shared() {
+                self.size.remove(tail);
+            }
+        }
         self.waiting.retain(|(tail, _)| !tail.is_shared());
     }
 
@@ -216,6 +226,7 @@ impl ReplayBuffer {
         let missing = usize::try_from(missing).unwrap_or(usize::MAX);
         let had = self.sent.len().checked_sub(missing);
         let complete = had.is_some() && !self.has_gap;
+
         let waiting = self
             .waiting
             .into_iter()
@@ -226,6 +237,7 @@ impl ReplayBuffer {
             .chain(waiting)
             .filter(|tail| complete || !tail.is_shared())
             .collect();
+
         Missed {
             complete,
             tails,
@@ -268,8 +280,12 @@ mod tests {
 
     fn buffer(sent: usize, waiting: usize) -> ReplayBuffer {
         let mut buffer = ReplayBuffer::default();
-        (1..=sent).for_each(|n| buffer.sent(tail(n), LIMITS));
-        (sent + 1..=sent + waiting).for_each(|n| assert!(buffer.store(tail(n), 100, LIMITS)));
+        for n in 1..=sent {
+            buffer.sent(tail(n), LIMITS);
+        }
+        for n in sent + 1..=sent + waiting {
+            assert!(buffer.store(tail(n), 100, LIMITS));
+        }
         buffer
     }
 

@@ -34,15 +34,13 @@ fn tail(link: Link) -> Arc<PushTail> {
 
 impl Bench {
     fn new() -> Self {
-        let (head, mut cursors) = (
-            Position {
-                offset: 100,
-                tag: 0,
-            },
-            Cursors::default(),
-        );
+        let head = Position {
+            offset: 100,
+            tag: 0,
+        };
+        let mut cursors = Cursors::default();
         cursors.open(
-            Opening {
+            StreamOpening {
                 name: "t".into(),
                 start: Start::Since(head),
                 place: Place::At(head),
@@ -82,21 +80,21 @@ impl Bench {
 
     fn write(&mut self) {
         while let Some(push) = self.queue.pop_front() {
-            let Passage { due, successor } = self.cursors.pass(push, false);
+            let CursorStep { due, successor } = self.cursors.pass(push, false);
             self.seen
                 .extend(due.and_then(|push| Some(Seen::Message(push.tail.stored()?.1))));
-            successor
-                .into_iter()
-                .for_each(|next| self.queue.push_front(next));
+            if let Some(next) = successor {
+                self.queue.push_front(next);
+            }
         }
     }
 
     /// Answers as the store would, in pages of three.
-    fn answer(&self, check: &Check) -> Finding {
+    fn answer(&self, check: &Check) -> CheckResult {
         let (Place::At(mut at), Need::Routine | Need::Fresh | Need::NextPage) =
             (check.place, check.need)
         else {
-            return Finding::Skipped;
+            return CheckResult::Skipped;
         };
         let rest: Vec<_> = self
             .retained
@@ -105,13 +103,13 @@ impl Bench {
             .take(3)
             .collect();
         match rest.first().map_or(self.head, |link| link.previous()) {
-            next if next != at => Finding::Gap(next),
-            _ if rest.is_empty() => Finding::Current,
+            next if next != at => CheckResult::Gap(next),
+            _ if rest.is_empty() => CheckResult::Current,
             _ => {
                 let chain = rest.iter().take_while(|link| {
                     link.previous() == std::mem::replace(&mut at, link.position)
                 });
-                Finding::Messages(
+                CheckResult::Messages(
                     chain.map(|link| (tail(**link), true)).collect(),
                     self.head.offset,
                 )
@@ -119,17 +117,16 @@ impl Bench {
         }
     }
 
-    fn apply(&mut self, check: &Check, finding: Finding) {
+    fn apply(&mut self, check: &Check, finding: CheckResult) {
         let (notices, pushes) = self.cursors.apply(check, finding);
         self.seen.extend(
             notices
                 .iter()
                 .map(|notice| Seen::Notice(notice.kind, notice.position)),
         );
-        pushes
-            .into_iter()
-            .rev()
-            .for_each(|push| self.queue.push_front(push));
+        for push in pushes.into_iter().rev() {
+            self.queue.push_front(push);
+        }
     }
 
     /// Works until nothing is due, and returns the number of questions to the store.
@@ -141,7 +138,7 @@ impl Bench {
                 return reads;
             };
             let finding = self.answer(&check);
-            reads += usize::from(!matches!(finding, Finding::Skipped));
+            reads += usize::from(!matches!(finding, CheckResult::Skipped));
             self.apply(&check, finding);
         }
         panic!("the cursor never comes to rest");
@@ -160,7 +157,9 @@ fn racing_messages_are_sorted_without_a_read() {
         )]
     );
     let links = [bench.append(), bench.append(), bench.append()];
-    [2, 1, 0].into_iter().for_each(|at| bench.route(links[at]));
+    for at in [2, 1, 0] {
+        bench.route(links[at]);
+    }
     assert_eq!(
         (bench.settle(), bench.seen),
         (0, links.map(Seen::Message).to_vec())
@@ -170,11 +169,15 @@ fn racing_messages_are_sorted_without_a_read() {
 #[test]
 fn a_rollback_that_has_reached_the_same_offset_is_a_gap() {
     let mut bench = Bench::new();
-    let (before, lost) = (bench.head, bench.append());
+    let before = bench.head;
+    let lost = bench.append();
     bench.route(lost);
     bench.settle();
-    (bench.head, bench.retained, bench.seen) = (before, VecDeque::new(), Vec::new());
-    let (other, next) = (bench.append(), bench.append());
+    bench.head = before;
+    bench.retained = VecDeque::new();
+    bench.seen = Vec::new();
+    let other = bench.append();
+    let next = bench.append();
     bench.route(next);
     bench.settle();
     assert_eq!(
@@ -189,7 +192,7 @@ fn a_rollback_that_has_reached_the_same_offset_is_a_gap() {
 #[test]
 fn a_new_start_rests_until_the_answer_to_its_own_request() {
     let mut bench = Bench::new();
-    let opening = Opening {
+    let opening = StreamOpening {
         name: "t".into(),
         start: Start::Since(bench.head),
         place: Place::At(bench.head),
@@ -209,7 +212,8 @@ fn a_new_start_rests_until_the_answer_to_its_own_request() {
 #[test]
 fn a_rejected_message_does_not_come_back_from_the_store() {
     let mut bench = Bench::new();
-    let (rejected, next) = (bench.append(), bench.append());
+    let rejected = bench.append();
+    let next = bench.append();
     let notice = Arc::new(tail(rejected).dropped(1009).unwrap());
     bench.queue.push_back(Push {
         origin: Origin::Live,
@@ -229,8 +233,11 @@ fn a_rejected_message_does_not_come_back_from_the_store() {
 fn a_client_sees_an_unbroken_chain_up_to_the_head_whatever_happens() {
     for seed in 0..300 {
         random::seed(seed);
-        let (mut bench, mut in_flight, mut asked) = (Bench::new(), Vec::new(), None);
-        let (mut position, loses) = (bench.head, seed % 2 == 1);
+        let mut bench = Bench::new();
+        let mut in_flight = Vec::new();
+        let mut asked = None;
+        let mut position = bench.head;
+        let loses = seed % 2 == 1;
         for _ in 0..400 {
             match random::below(12) {
                 0..=2 => in_flight.push(bench.append()),
@@ -249,7 +256,7 @@ fn a_client_sees_an_unbroken_chain_up_to_the_head_whatever_happens() {
                 }
                 9 if !bench.cursors.is_feeding() => match asked.take() {
                     Some((_, check)) if random::below(5) == 0 => {
-                        bench.apply(&check, Finding::Failed)
+                        bench.apply(&check, CheckResult::Failed)
                     }
                     Some((finding, check)) => bench.apply(&check, finding),
                     None => {}
@@ -266,9 +273,9 @@ fn a_client_sees_an_unbroken_chain_up_to_the_head_whatever_happens() {
             }
         }
         bench.write();
-        asked
-            .into_iter()
-            .for_each(|(finding, check)| bench.apply(&check, finding));
+        if let Some((finding, check)) = asked {
+            bench.apply(&check, finding);
+        }
         bench.settle();
         bench.cursors.check_all(Need::Routine);
         bench.settle();

@@ -1,4 +1,4 @@
-//! Answers to `Resume` that the new gateway may ask for again, because a broken stream loses them.
+//! Answers to `Resume` that the new gateway may ask for again, because a broken link loses them.
 
 use switchboard_directory::{ConnectionId, Serial};
 use switchboard_runtime::expiring_map::ExpiringMap;
@@ -14,7 +14,12 @@ const ANSWERS_MAX: Limit = Limit::new("repeatable_hand_overs", usize::MAX);
 pub(super) type HandOver = (Missed, ClientState);
 
 /// Resume token, and the new connection of its client. No other connection gets the answer.
-pub(super) type HandOverKey = (Serial, Proof, ConnectionId);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct HandOverKey {
+    pub(super) serial: Serial,
+    pub(super) proof: Proof,
+    pub(super) to: ConnectionId,
+}
 
 /// Recent hand-overs to other gateways. Their messages count as those of replay buffers until they
 /// expire. Times are in milliseconds since the gateway started.
@@ -23,20 +28,22 @@ pub(crate) struct HandOvers(Lock<ExpiringMap<HandOverKey, HandOver, u64>>);
 
 impl HandOvers {
     /// Returns the earlier answer with this key, or else that of `hand_over`, which is remembered
-    /// until `until_ms`. Beyond `most` answers the oldest is removed; its repeated query finds no
+    /// until `until_ms`. Beyond `max` answers the oldest is removed; its repeated query finds no
     /// connection, and the client starts without replay.
     pub(super) fn once(
         &self,
         key: HandOverKey,
-        (until_ms, most): (u64, usize),
+        until_ms: u64,
+        max: usize,
         hand_over: impl FnOnce() -> Option<HandOver>,
     ) -> Option<HandOver> {
         let mut answers = self.0.lock();
         if let Some(earlier) = answers.get(&key) {
             return Some(earlier.clone());
         }
+
         let answer = hand_over()?;
-        while answers.pop_if_full(most.min(ANSWERS_MAX.get())).is_some() {}
+        while answers.pop_if_full(max.min(ANSWERS_MAX.get())).is_some() {}
         answers.insert(key, answer.clone(), until_ms);
         Some(answer)
     }

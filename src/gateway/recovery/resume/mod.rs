@@ -54,8 +54,8 @@ use crate::recovery::replay_buffer::MISSED_BYTES_MAX;
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
 pub(crate) use failure::ResumeFailure;
-use hand_overs::HandOver;
 pub(crate) use hand_overs::HandOvers;
+use hand_overs::{HandOver, HandOverKey};
 pub(crate) use old_gateway::SilentGateways;
 use old_gateway::{ANSWER_MARGIN, OldGateway, RETRY_PAUSE};
 use token::ResumeToken;
@@ -69,7 +69,7 @@ const CLIENT_SILENCE: Duration = Duration::from_millis(500);
 /// Time that the old gateway waits for broadcasts whose senders do not know yet that the client has
 /// moved. They know it as soon as their replicas show it, usually a millisecond after the new
 /// gateway.
-const STRAGGLERS: Duration = Duration::from_millis(50);
+const LATE_BROADCAST_WAIT: Duration = Duration::from_millis(50);
 
 /// Client that may resume.
 #[derive(Debug)]
@@ -95,9 +95,17 @@ impl ResumableClient {
     }
 }
 
+/// Result of [`fetch`].
+pub(crate) struct FetchedReplay {
+    /// Position at which the client resumes, or the reason why it starts without replay.
+    pub(crate) start: Result<ResumePosition, ResumeFailure>,
+    pub(crate) missed: Missed,
+    pub(crate) state: ClientState,
+}
+
 /// Resume token for a client, unless resumption is disabled.
 pub(crate) fn token_for(context: &PeerContext, handle: &Handle) -> Option<String> {
-    let is_enabled = context.common.resume_window_ms() > 0;
+    let is_enabled = context.connection_context.resume_window_ms() > 0;
     is_enabled.then(|| {
         context
             .resume_key
@@ -109,7 +117,8 @@ pub(crate) fn token_for(context: &PeerContext, handle: &Handle) -> Option<String
 /// be connected or detached.
 fn connection_of(
     context: &PeerContext,
-    (serial, proof): (Serial, &Proof),
+    serial: Serial,
+    proof: &Proof,
     user: &str,
 ) -> Option<Arc<Handle>> {
     let handle = context
@@ -120,7 +129,7 @@ fn connection_of(
 }
 
 /// Asks the old gateway of a client whether the client may resume here.
-pub(crate) async fn look(
+pub(crate) async fn find_resumable(
     context: &PeerContext,
     from: &ResumeFrom,
     user: &Arc<str>,
@@ -128,11 +137,11 @@ pub(crate) async fn look(
 ) -> Result<ResumableClient, ResumeFailure> {
     let token = ResumeToken::read(&from.token).ok_or(ResumeFailure::BadToken)?;
     let gateway = OldGateway::named(context, &token.gateway).ok_or(ResumeFailure::GatewayGone)?;
-    let (serial, proof) = (token.serial, token.proof);
+
     let stops = !has_room_beside(&context.replica, user, policy).await;
     let ask = GatewayAsk::Resumable {
-        serial,
-        proof,
+        serial: token.serial,
+        proof: token.proof,
         user: Arc::clone(user),
         stops,
     };
@@ -142,18 +151,14 @@ pub(crate) async fn look(
     else {
         return Err(ResumeFailure::Refused);
     };
-    let ResumeOffer {
-        topics,
-        with_presence: seen,
-        decisions,
-    } = offer;
+
     Ok(ResumableClient {
         token,
         seq: from.seq,
         gateway,
-        topics,
-        seen,
-        decisions,
+        topics: offer.topics,
+        seen: offer.with_presence,
+        decisions: offer.decisions,
     })
 }
 
@@ -175,23 +180,19 @@ async fn has_room_beside(replica: &Replica, user: &str, policy: Policy) -> bool 
 /// starts without replay.
 pub(crate) async fn fetch(
     context: &PeerContext,
-    back: ResumableClient,
+    client: ResumableClient,
     user: &Arc<str>,
     connection: ConnectionId,
     granted: Revision,
-) -> (Result<ResumePosition, ResumeFailure>, Missed, ClientState) {
+) -> FetchedReplay {
     let ResumableClient {
-        token:
-            ResumeToken {
-                gateway: _,
-                serial,
-                proof,
-            },
+        token,
         seq,
         gateway: old,
         ..
-    } = back;
+    } = client;
     let deadline = old.deadline(context);
+
     // A broadcast whose sender knew of the grant was sent after the client came. So the client
     // can't have it already, however old this replica is.
     let known_at = if is_here(&context.lease, old.epoch) {
@@ -201,6 +202,7 @@ pub(crate) async fn fetch(
             .await
             .map(|at| at.max(granted))
     };
+
     let gateway = context.settings.id.as_str().into();
     let onward = ResumeTarget {
         connection,
@@ -208,51 +210,43 @@ pub(crate) async fn fetch(
         known_at: known_at.unwrap_or_default(),
     };
     let ask = GatewayAsk::Resume {
-        serial,
-        proof,
+        serial: token.serial,
+        proof: token.proof,
         user: Arc::clone(user),
         seq,
         onward,
     };
+
     let unknown = ClientState {
         has_missed: true,
         ..ClientState::default()
     };
-    let (mut missed, state, failure) = match old.ask(context, &ask, deadline).await {
+    let (mut missed, mut state, failure) = match old.ask(context, &ask, deadline).await {
         Ok(GatewayAnswer::HandOver(missed, state)) => (missed, state, ResumeFailure::Incomplete),
         Ok(_) => (Missed::default(), unknown, ResumeFailure::Refused),
         Err(failure) => (Missed::default(), unknown, failure),
     };
-    match if missed.complete {
-        known_at.ok_or(ResumeFailure::NoDirectory)
-    } else {
-        Err(failure)
-    } {
-        Ok(known_at) => {
+
+    let start = match known_at {
+        _ if !missed.complete => Err(failure),
+        None => Err(ResumeFailure::NoDirectory),
+        Some(known_at) => Ok(ResumePosition {
+            seq,
+            since: missed.since,
             // A move between connections of the same gateway does not change this revision.
-            let known_at = known_at.max(missed.known_at);
-            (
-                Ok(ResumePosition {
-                    seq,
-                    since: missed.since,
-                    known_at,
-                }),
-                missed,
-                state,
-            )
-        }
-        Err(failure) => {
-            missed.complete = false;
-            missed.tails.retain(|tail| !tail.is_shared());
-            (
-                Err(failure),
-                missed,
-                ClientState {
-                    has_missed: true,
-                    ..state
-                },
-            )
-        }
+            known_at: known_at.max(missed.known_at),
+        }),
+    };
+    if start.is_err() {
+        missed.complete = false;
+        missed.tails.retain(|tail| !tail.is_shared());
+        state.has_missed = true;
+    }
+
+    FetchedReplay {
+        start,
+        missed,
+        state,
     }
 }
 
@@ -275,6 +269,7 @@ async fn known_at(
             .limit(TopicSessions::find_all(replica, &topics, Need::Once))
             .await
             .ok()?;
+
         let is_known = |of: &TopicSessions| {
             of.is_exact
                 && of
@@ -290,6 +285,7 @@ async fn known_at(
                     .fold(replica.revision(), Revision::max),
             );
         }
+
         replica.reach(revision + 1, deadline.left()).await.ok()?;
     }
 }
@@ -303,6 +299,7 @@ async fn is_in_use(handle: &Handle, usual: Policy, deadline: Deadline) -> bool {
     if handle.is_stopped() || handle.is_drained() || gives_way {
         return false;
     }
+
     tokio::select! {
         biased;
         responds = handle.responds(deadline) => responds,
@@ -316,7 +313,7 @@ async fn listen_for(time: Duration) {
     for _ in 0..3 {
         let began = Instant::now();
         sleep(time).await;
-        if began.elapsed() < time + STRAGGLERS {
+        if began.elapsed() < time + LATE_BROADCAST_WAIT {
             return;
         }
     }
@@ -326,15 +323,17 @@ async fn listen_for(time: Duration) {
 /// also closes that connection, and waits until the directory has forgotten it.
 pub(crate) async fn resumable(
     context: &PeerContext,
-    (serial, proof): (u64, &Proof),
+    serial: Serial,
+    proof: &Proof,
     user: &str,
     stops: bool,
 ) -> Option<ResumeOffer> {
     let deadline = Deadline::after(context.settings.lease);
-    let handle = connection_of(context, (serial, proof), user)?;
+    let handle = connection_of(context, serial, proof, user)?;
     if is_in_use(&handle, context.settings.policy, deadline).await {
         return None;
     }
+
     handle.await_hand_over();
     let topics = context.table.subscriptions().of_connection(serial);
     let with_presence = if handle.rejects_notices() {
@@ -342,22 +341,20 @@ pub(crate) async fn resumable(
     } else {
         context.presence.seen_by(serial, &topics)
     };
-    if let Some(bound) = handle.grant().filter(|_| stops) {
+
+    if stops && let Some(grant) = handle.grant() {
         if !handle.is_stopped() {
             handle.close_resumed();
         }
+
+        let id = ConnectionId {
+            epoch: grant.epoch,
+            serial,
+        };
         // If there still is no room, the registration of the new connection fails.
-        let _ = context
-            .replica
-            .is_forgotten(
-                ConnectionId {
-                    epoch: bound.epoch,
-                    serial,
-                },
-                deadline,
-            )
-            .await;
+        let _ = context.replica.is_forgotten(id, deadline).await;
     }
+
     Some(ResumeOffer {
         topics,
         with_presence,
@@ -369,122 +366,124 @@ pub(crate) async fn resumable(
 /// connection.
 pub(crate) async fn hand_over(
     context: &PeerContext,
-    token: (u64, &Proof),
+    serial: Serial,
+    proof: &Proof,
     user: &str,
     seq: u64,
     onward: ResumeTarget,
 ) -> HandOver {
-    let (lease, stays) = (
-        context.settings.lease,
-        is_here(&context.lease, onward.connection.epoch),
-    );
+    let lease = context.settings.lease;
+    let stays = is_here(&context.lease, onward.connection.epoch);
     let deadline = Deadline::after(lease);
+
     if !stays {
-        listen_for(STRAGGLERS).await;
+        listen_for(LATE_BROADCAST_WAIT).await;
     }
     // A gateway that was frozen has to learn first whether it still has its session.
     let _ = deadline.limit(context.lease.held()).await;
-    let key = (token.0, *token.1, onward.connection);
-    let limits = (
-        context.common.now_ms() + millis(lease + ANSWER_MARGIN),
-        context.settings.clients.connections_max,
-    );
-    let end = || end_connection(context, token, user, seq, onward);
+
+    let key = HandOverKey {
+        serial,
+        proof: *proof,
+        to: onward.connection,
+    };
+    let until_ms = context.connection_context.now_ms() + millis(lease + ANSWER_MARGIN);
+    let answers_max = context.settings.clients.connections_max;
+    let end = || end_connection(context, serial, proof, user, seq, onward);
+
     // An answer to this gateway itself can't be lost.
-    if stays {
+    let answer = if stays {
         end()
     } else {
-        context.hand_overs.once(key, limits, end)
-    }
-    .unwrap_or_default()
+        context.hand_overs.once(key, until_ms, answers_max, end)
+    };
+    answer.unwrap_or_default()
 }
 
 /// Ends the old connection of a client, and returns its messages after `seq`.
 fn end_connection(
     context: &PeerContext,
-    token: (u64, &Proof),
+    serial: Serial,
+    proof: &Proof,
     user: &str,
     seq: u64,
     onward: ResumeTarget,
 ) -> Option<HandOver> {
-    let (to, stays) = (
-        onward.connection,
-        is_here(&context.lease, onward.connection.epoch),
-    );
-    let handle = connection_of(context, token, user)?;
+    let to = onward.connection;
+    let stays = is_here(&context.lease, onward.connection.epoch);
+    let handle = connection_of(context, serial, proof, user)?;
     if !handle
         .grant()
-        .is_some_and(|bound| context.lease.serves(bound.epoch))
+        .is_some_and(|grant| context.lease.serves(grant.epoch))
     {
         handle.record_gap();
     }
-    let (serial, until_ms) = (
-        token.0,
-        context.common.now_ms() + context.common.resume_window_ms(),
-    );
+
+    let until_ms =
+        context.connection_context.now_ms() + context.connection_context.resume_window_ms();
     let topics = context.table.subscriptions().of_connection(serial);
+
     // This comes first: a sender that finds the old connection stopped has to find the new one.
     let may_move = context.table.detached().may_move(serial);
     if may_move && !stays {
         let id = ConnectionId {
-            epoch: handle.grant().map_or(0, |bound| bound.epoch),
+            epoch: handle.grant().map_or(0, |grant| grant.epoch),
             serial,
         };
-        let (user, device) = (
-            Arc::clone(&handle.client.user),
-            Arc::clone(&handle.client.device),
-        );
-        let gone = MovedClient {
+        let moved = MovedClient {
             id,
-            user,
-            device,
+            user: Arc::clone(&handle.client.user),
+            device: Arc::clone(&handle.client.device),
             topics,
             onward,
             late: Vec::new(),
         };
-        context.table.late_broadcasts().left(gone, until_ms);
+        context.table.late_broadcasts().left(moved, until_ms);
     }
-    match may_move {
-        true => context.table.detached().moved(user, serial, to, until_ms),
-        false => drop(handle.record_gap()),
+    if may_move {
+        context.table.detached().moved(user, serial, to, until_ms);
+    } else {
+        handle.record_gap();
     }
+
     let (missed, state) = handle.hand_over(seq);
     context.table.subscriptions().leave(serial);
+
     // Messages that do not fit into one answer are dropped together, and the client starts without
     // replay.
-    match missed.tails.iter().map(|tail| tail.bytes()).sum::<usize>() <= MISSED_BYTES_MAX.get() {
-        true => Some((missed, state)),
-        false => Some((Missed::default(), state)),
+    let bytes: usize = missed.tails.iter().map(|tail| tail.bytes()).sum();
+    if bytes > MISSED_BYTES_MAX.get() {
+        return Some((Missed::default(), state));
     }
+    Some((missed, state))
 }
 
 /// Reports late broadcasts to the new gateways of their clients, until `stop`.
 pub(crate) async fn report_late_broadcasts(context: Arc<PeerContext>, stop: CancellationToken) {
     let late_broadcasts = context.table.late_broadcasts();
     // At most one report for each client that has moved to another gateway.
-    let mut telling = FuturesUnordered::new();
-    let tell_all = async {
+    let mut sending = FuturesUnordered::new();
+
+    let send_all = async {
         loop {
             tokio::select! {
                 () = late_broadcasts.news.notified() => {
-                    telling.extend(late_broadcasts.take().into_iter().map(|report| send(&context, report)));
+                    sending.extend(late_broadcasts.take().into_iter().map(|report| send(&context, report)));
                 }
-                Some(()) = telling.next() => {}
+                Some(()) = sending.next() => {}
             }
         }
     };
-    stop.run_until_cancelled(tell_all).await;
+    stop.run_until_cancelled(send_all).await;
 }
 
 /// Repeats a report until the new gateway answers, as long as the client could resume there.
-async fn send(
-    context: &PeerContext,
-    LateBroadcastReport {
+async fn send(context: &PeerContext, report: LateBroadcastReport) {
+    let LateBroadcastReport {
         user,
         onward,
         messages,
-    }: LateBroadcastReport,
-) {
+    } = report;
     let deadline = Deadline::after(context.settings.clients.resume_window);
     let serial = onward.connection.serial;
     let ask = GatewayAsk::LateBroadcasts {
@@ -493,8 +492,9 @@ async fn send(
         known_at: onward.known_at,
         messages,
     };
+
     loop {
-        let sessions = context.replica.sessions().value.into_iter();
+        let sessions = context.replica.sessions().value;
         let found = sessions
             .into_iter()
             .find(|(_, session, _)| session.gateway == onward.gateway);
@@ -505,8 +505,10 @@ async fn send(
         {
             return;
         }
+
         if deadline.has_passed() {
-            let (gateway, connection) = (&onward.gateway, onward.connection);
+            let gateway = &onward.gateway;
+            let connection = onward.connection;
             tracing::warn!(%gateway, %connection, "a client may have missed a broadcast, and its gateway could not be told");
             return;
         }
@@ -516,7 +518,7 @@ async fn send(
 
 /// Answers `LateBroadcasts`: broadcasts that came too late to the old gateway of a client. If this
 /// gateway did not get them either, the client has to start without replay.
-pub(crate) fn look_into(
+pub(crate) fn check_late_broadcasts(
     table: &ConnectionTable,
     mut serial: Serial,
     user: &str,
@@ -524,9 +526,13 @@ pub(crate) fn look_into(
     messages: &[Arc<str>],
 ) {
     let late_broadcasts = table.late_broadcasts();
-    if messages.iter().all(|id| late_broadcasts.had(id, known_at)) {
+    if messages
+        .iter()
+        .all(|id| late_broadcasts.has_seen(id, known_at))
+    {
         return;
     }
+
     loop {
         if let Some(ClientLocation::Moved(to)) = table.detached().find(serial) {
             // The client has moved on to another gateway, which gets the report.
@@ -541,16 +547,17 @@ pub(crate) fn look_into(
             serial = to.serial;
             continue;
         }
+
         let found = table.get(serial).or_else(|| table.detached().get(serial));
         let is_settled =
             found.is_none_or(|handle| *handle.client.user != *user || handle.close_for_gap());
+        if is_settled {
+            return;
+        }
+
         // A client that is not settled does not come back, or has just moved to another connection.
-        if is_settled
-            || !matches!(
-                table.detached().find(serial),
-                Some(ClientLocation::Moved(_))
-            )
-        {
+        let location = table.detached().find(serial);
+        if !matches!(location, Some(ClientLocation::Moved(_))) {
             return;
         }
     }

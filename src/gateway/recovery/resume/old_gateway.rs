@@ -74,25 +74,28 @@ impl OldGateway {
         ask: &GatewayAsk,
         deadline: Deadline,
     ) -> Result<GatewayAnswer, ResumeFailure> {
-        let (deadline, gateway) = (deadline.extended(ANSWER_MARGIN), &self.session.gateway);
+        let deadline = deadline.extended(ANSWER_MARGIN);
+        let gateway = &self.session.gateway;
+
         while !deadline.has_passed() {
-            if let Some(answer) = queries::ask(
+            let query = queries::ask(
                 context,
                 self.epoch,
                 &self.session,
                 ask.clone(),
                 deadline.left(),
-            )
-            .await
-            {
+            );
+            if let Some(answer) = query.await {
                 context.silent_gateways.0.lock().remove(&self.epoch);
                 return Ok(answer);
             }
+
             if Self::named(context, gateway).is_none_or(|now| now.epoch != self.epoch) {
                 return Err(ResumeFailure::GatewayGone);
             }
             sleep(random::jittered(RETRY_PAUSE, 0.3)).await;
         }
+
         if !context.silent_gateways.contains(self.epoch) {
             tracing::warn!(%gateway, "clients of this gateway start without replay, because it does not answer");
         }

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_token_proves_one_connection_of_one_process() {
-        let (ours, theirs) = (ResumeTokenKey::default(), ResumeTokenKey::default());
+        let ours = ResumeTokenKey::default();
+        let theirs = ResumeTokenKey::default();
         let token = ResumeToken::read(&ours.issue("gw-1", 7)).unwrap();
         assert_eq!((token.gateway.as_str(), token.serial), ("gw-1", 7));
         assert!(ours.proves(7, &token.proof));

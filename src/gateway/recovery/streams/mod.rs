@@ -25,18 +25,20 @@ use tokio::time::sleep;
 
 use crate::connection::handle::Handle;
 use crate::metrics::GatewayMetrics;
-use crate::recovery::cursors::{Check, Finding, GapReason, INBOX, Need, Opening, Place, Start};
+use crate::recovery::cursors::{
+    Check, CheckResult, GapReason, INBOX, Need, Place, Start, StreamOpening,
+};
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
 use reads::{NoAnswer, Reads};
-use segment::Recovered;
+use segment::RecoveredMessage;
 
 /// Longest delay of a `welcome` or a subscription for the start of a stream. After it, the stream
 /// begins with a gap.
 const OPEN_WITHIN: Duration = Duration::from_secs(1);
 
 /// Interval in that delay between two looks for a pause of the store.
-const PAUSE_LOOK_EVERY: Duration = Duration::from_millis(50);
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Wait of an early message for its predecessor, which another sender is routing.
 const EARLY_GRACE: Duration = Duration::from_millis(20);
@@ -46,13 +48,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Access of clients to the store.
 #[derive(Debug)]
-pub(crate) struct Streams {
+pub(crate) struct StoredStreams {
     replica: Arc<Replica>,
     table: Arc<ConnectionTable>,
     reads: Reads,
 }
 
-impl Streams {
+impl StoredStreams {
     pub(crate) fn new(
         replica: Arc<Replica>,
         table: Arc<ConnectionTable>,
@@ -72,20 +74,21 @@ impl Streams {
         &self,
         handle: &Handle,
         starts: Vec<(Arc<str>, Start)>,
-    ) -> Vec<Opening> {
+    ) -> Vec<StreamOpening> {
         let deadline = Deadline::after(OPEN_WITHIN);
         let open = |(name, start): (Arc<str>, Start)| {
             let (kind, stored) = stored_name(handle, &name);
             let stream = self.replica.stream(kind, &stored);
             let is_wanted = start.is_named() || stream.is_some();
             is_wanted.then_some(async move {
-                Opening {
+                StreamOpening {
                     place: self.place(stream, start, deadline).await,
                     name,
                     start,
                 }
             })
         };
+
         join_all(starts.into_iter().filter_map(open).collect::<Vec<_>>()).await
     }
 
@@ -98,6 +101,7 @@ impl Streams {
         {
             return;
         }
+
         if rules
             .stream(StreamKind::Inbox, &handle.client.user)
             .is_some()
@@ -130,11 +134,13 @@ impl Streams {
             Start::Last(last) => last,
             Start::Now => 0,
         };
+
         let unknown = Place::Unknown {
             reason: GapReason::NoPosition,
             last,
         };
         let Some(stream) = stream else { return unknown };
+
         let mut bounds = pin!(self.reads.bounds(&stream, last));
         loop {
             match self.reads.pause() {
@@ -145,8 +151,12 @@ impl Streams {
                 Some(_) => deadline = Deadline::after(OPEN_WITHIN),
                 None => {}
             }
+
             let is_last = deadline.has_passed();
-            match Deadline::after(PAUSE_LOOK_EVERY).limit(&mut bounds).await {
+            match Deadline::after(PAUSE_CHECK_INTERVAL)
+                .limit(&mut bounds)
+                .await
+            {
                 Ok(bounds) => return bounds.map_or(unknown, |bounds| Place::At(bounds.start)),
                 Err(_) if is_last => return unknown,
                 Err(_) => {}
@@ -161,12 +171,12 @@ impl Streams {
         stream: Stream,
         stopped: u64,
         last: u32,
-    ) -> Result<Finding, NoAnswer> {
+    ) -> Result<CheckResult, NoAnswer> {
         let start = self.reads.bounds(&stream, last).await?.start;
         Ok(match self.reads.first_append(stream, stopped).await? {
-            FirstAppend::After(first) if first.offset < start.offset => Finding::Start(first),
-            FirstAppend::After(_) | FirstAppend::None => Finding::Start(start),
-            FirstAppend::Unknown => Finding::Gap(start),
+            FirstAppend::After(first) if first.offset < start.offset => CheckResult::Start(first),
+            FirstAppend::After(_) | FirstAppend::None => CheckResult::Start(start),
+            FirstAppend::Unknown => CheckResult::Gap(start),
         })
     }
 
@@ -180,44 +190,48 @@ impl Streams {
     }
 
     /// Answers the question of a cursor.
-    pub(crate) async fn answer(&self, handle: &Handle, check: &Check) -> Finding {
+    pub(crate) async fn answer(&self, handle: &Handle, check: &Check) -> CheckResult {
         match check.need {
-            _ if !self.is_subscribed(handle, &check.name) => Finding::Left,
-            Need::Local => Finding::Skipped,
+            _ if !self.is_subscribed(handle, &check.name) => CheckResult::Left,
+            Need::Local => CheckResult::Skipped,
             Need::AfterGrace => {
                 sleep(EARLY_GRACE).await;
-                Finding::Skipped
+                CheckResult::Skipped
             }
             Need::Routine | Need::Fresh | Need::NextPage => {
                 match self.ask_store(handle, check).await {
                     Ok(finding) => finding,
                     Err(NoAnswer) => {
                         sleep(random::jittered(RETRY_AFTER, 0.5)).await;
-                        Finding::Failed
+                        CheckResult::Failed
                     }
                 }
             }
         }
     }
 
-    async fn ask_store(&self, handle: &Handle, check: &Check) -> Result<Finding, NoAnswer> {
+    async fn ask_store(&self, handle: &Handle, check: &Check) -> Result<CheckResult, NoAnswer> {
         let (kind, name) = stored_name(handle, &check.name);
         let Some(stream) = stream_of(&*self.replica, kind, &name)
             .await
             .map_err(|_| NoAnswer)?
         else {
-            return Ok(Finding::NotStored);
+            return Ok(CheckResult::NotStored);
         };
+
         let position = match check.place {
             Place::At(position) => position,
             Place::Unknown { last, .. } => {
-                return Ok(Finding::Gap(self.reads.bounds(&stream, last).await?.start));
+                return Ok(CheckResult::Gap(
+                    self.reads.bounds(&stream, last).await?.start,
+                ));
             }
             Place::Awaited { stopped, last } => {
                 return self.awaited_start(stream, stopped, last).await;
             }
         };
-        let is_meant = |message: &Recovered| self.is_meant(handle, message);
+
+        let is_meant = |message: &RecoveredMessage| self.is_meant(handle, message);
         if kind == StreamKind::Inbox {
             return Ok(self
                 .reads
@@ -225,23 +239,22 @@ impl Streams {
                 .await?
                 .after(position, is_meant));
         }
+
         let head = match self.by_bounds(&stream, position, check.need).await? {
             Break(finding) => return Ok(finding),
             Continue(head) => head,
         };
-        Ok(
-            match self
-                .reads
-                .shared_segment(&stream, &name, position.offset)
-                .await?
-                .after(position, is_meant)
-            {
-                Finding::Messages(messages, former_head) => {
-                    Finding::Messages(messages, head.max(former_head))
-                }
-                other => other,
-            },
-        )
+
+        let segment = self
+            .reads
+            .shared_segment(&stream, &name, position.offset)
+            .await?;
+        Ok(match segment.after(position, is_meant) {
+            CheckResult::Messages(messages, former_head) => {
+                CheckResult::Messages(messages, head.max(former_head))
+            }
+            other => other,
+        })
     }
 
     /// Answer that needs no messages, or else an offset that the head has reached: a segment in
@@ -251,30 +264,28 @@ impl Streams {
         stream: &Stream,
         at: Position,
         need: Need,
-    ) -> Result<ControlFlow<Finding, u64>, NoAnswer> {
+    ) -> Result<ControlFlow<CheckResult, u64>, NoAnswer> {
         match need {
             Need::NextPage => return Ok(Continue(at.offset)),
             Need::Routine if self.reads.recent_head(stream) == Some(at) => {
-                return Ok(Break(Finding::Current));
+                return Ok(Break(CheckResult::Current));
             }
             _ => {}
         }
+
         let bounds = self.reads.bounds(stream, 0).await?;
         Ok(match at.offset {
-            _ if at == bounds.head => Break(Finding::Current),
-            offset if offset >= bounds.head.offset => Break(Finding::Gap(bounds.head)),
-            offset if offset < bounds.oldest.offset => Break(Finding::Gap(bounds.oldest)),
+            _ if at == bounds.head => Break(CheckResult::Current),
+            offset if offset >= bounds.head.offset => Break(CheckResult::Gap(bounds.head)),
+            offset if offset < bounds.oldest.offset => Break(CheckResult::Gap(bounds.oldest)),
             _ => Continue(bounds.head.offset),
         })
     }
 
-    fn is_meant(
-        &self,
-        handle: &Handle,
-        Recovered {
+    fn is_meant(&self, handle: &Handle, message: &RecoveredMessage) -> bool {
+        let RecoveredMessage {
             devices, except, ..
-        }: &Recovered,
-    ) -> bool {
+        } = message;
         (devices.is_empty() || devices.contains(&handle.client.device))
             && !except
                 .iter()

@@ -63,7 +63,19 @@ pub(super) struct Bounds {
 type SharedRead<T> = Shared<oneshot::Receiver<T>>;
 
 /// Stream, and a number of its newest messages.
-type BoundsKey = (Arc<str>, u32);
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct BoundsKey {
+    stream: Arc<str>,
+    last: u32,
+}
+
+/// Latest read of the bounds of a stream.
+#[derive(Debug, Clone, Copy)]
+struct RecentRead {
+    began: Instant,
+    /// `None` until the store has answered.
+    head: Option<Position>,
+}
 
 /// Reads of one gateway.
 #[derive(Debug)]
@@ -85,8 +97,7 @@ struct SharedState {
 struct BoundsReads {
     /// Reads that have not begun. Only these are fresh for a new caller.
     waiting: HashMap<BoundsKey, SharedRead<Bounds>, Hashing>,
-    /// Start of the latest read, and the head once it is known.
-    recent: ExpiringMap<BoundsKey, (Instant, Option<Position>), Instant>,
+    recent: ExpiringMap<BoundsKey, RecentRead, Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -98,14 +109,12 @@ struct Segments {
 
 impl Reads {
     pub(super) fn new(store: Arc<dyn MessageStore>, metrics: GatewayMetrics) -> Self {
-        let (permits, bounds, segments) =
-            (Semaphore::new(READS_MAX), Lock::default(), Lock::default());
         let shared = Arc::new(SharedState {
             store,
             metrics,
-            permits,
-            bounds,
-            segments,
+            permits: Semaphore::new(READS_MAX),
+            bounds: Lock::default(),
+            segments: Lock::default(),
         });
         Self {
             shared,
@@ -115,16 +124,19 @@ impl Reads {
 
     /// Head of a stream, if it was read a moment ago.
     pub(super) fn recent_head(&self, stream: &Stream) -> Option<Position> {
-        self.shared
-            .bounds
-            .lock()
-            .latest(&(Arc::clone(&stream.key), 0))?
-            .1
+        let key = BoundsKey {
+            stream: Arc::clone(&stream.key),
+            last: 0,
+        };
+        self.shared.bounds.lock().latest(&key)?.head
     }
 
     /// Bounds from a read that begins after this call, with the start of the `last` messages.
     pub(super) async fn bounds(&self, stream: &Stream, last: u32) -> Result<Bounds, NoAnswer> {
-        let key = (Arc::clone(&stream.key), last.min(stream.retention.count));
+        let key = BoundsKey {
+            stream: Arc::clone(&stream.key),
+            last: last.min(stream.retention.count),
+        };
         let begin = || {
             let (answer, answered) = oneshot::channel();
             self.tasks.run(Arc::clone(&self.shared).read_bounds(
@@ -134,6 +146,7 @@ impl Reads {
             ));
             answered.shared()
         };
+
         let read = self
             .shared
             .bounds
@@ -155,7 +168,8 @@ impl Reads {
         stream: Stream,
         stopped: u64,
     ) -> Result<FirstAppend, NoAnswer> {
-        let (shared, (answer, answered)) = (Arc::clone(&self.shared), oneshot::channel());
+        let shared = Arc::clone(&self.shared);
+        let (answer, answered) = oneshot::channel();
         self.tasks.run(async move {
             let _permit = shared.permits.acquire().await;
             if let Ok(first) = shared.store.first_append(stream, stopped).await {
@@ -163,6 +177,7 @@ impl Reads {
                 let _ = answer.send(first);
             }
         });
+
         answered.await.map_err(|_| NoAnswer)
     }
 
@@ -172,13 +187,15 @@ impl Reads {
         stream: Stream,
         after: u64,
     ) -> Result<Arc<Segment>, NoAnswer> {
-        let (shared, (mut answer, answered)) = (Arc::clone(&self.shared), oneshot::channel());
+        let shared = Arc::clone(&self.shared);
+        let (mut answer, answered) = oneshot::channel();
         self.tasks.run(async move {
             if let Some(page) = shared.read(page_after(stream, after), &mut answer).await {
                 // The client may have left.
                 let _ = answer.send(Arc::new(Segment::new(after, &page, None)));
             }
         });
+
         answered.await.map_err(|_| NoAnswer)
     }
 
@@ -198,6 +215,7 @@ impl Reads {
                 if let Some(segment) = held.rfind(|segment| segment.covers(after)) {
                     return Ok(Arc::clone(segment));
                 }
+
                 let begin = || {
                     let (answer, answered) = oneshot::channel();
                     self.tasks.run(Arc::clone(&self.shared).read_segment(
@@ -215,6 +233,7 @@ impl Reads {
                     .or_insert_with(begin)
                     .clone()
             };
+
             let segment = read.await.map_err(|_| NoAnswer)?;
             if is_own || segment.covers(after) {
                 return Ok(segment);
@@ -231,6 +250,7 @@ impl SharedState {
             () = answer.closed() => return None,
             permit = self.permits.acquire() => permit.ok()?,
         };
+
         self.metrics.stream_read(read.bytes_max > 0);
         self.store.read(read).await.ok()
     }
@@ -242,21 +262,27 @@ impl SharedState {
         mut answer: oneshot::Sender<Bounds>,
     ) {
         let latest = self.bounds.lock().latest(&key);
-        if let Some((began, _)) = latest.filter(|(began, _)| began.elapsed() < BOUNDS_EVERY) {
-            sleep_until(began + BOUNDS_EVERY).await;
+        if let Some(latest) = latest
+            && latest.began.elapsed() < BOUNDS_EVERY
+        {
+            sleep_until(latest.began + BOUNDS_EVERY).await;
         }
-        let (began, last) = (Instant::now(), key.1);
+
+        let began = Instant::now();
         {
             let mut bounds = self.bounds.lock();
             bounds.waiting.remove(&key);
-            bounds
-                .recent
-                .insert(key.clone(), (began, None), began + HEAD_LIFETIME);
+            bounds.recent.insert(
+                key.clone(),
+                RecentRead { began, head: None },
+                began + HEAD_LIFETIME,
+            );
         }
+
         let read = Read {
             stream,
-            from: ReadFrom::Last(last),
-            count_max: last.min(1),
+            from: ReadFrom::Last(key.last),
+            count_max: key.last.min(1),
             bytes_max: 0,
         };
         let Some(Page {
@@ -267,15 +293,13 @@ impl SharedState {
         else {
             return;
         };
-        if let Some(latest) = self
-            .bounds
-            .lock()
-            .recent
-            .get_mut(&key)
-            .filter(|latest| latest.0 == began)
+
+        if let Some(latest) = self.bounds.lock().recent.get_mut(&key)
+            && latest.began == began
         {
-            latest.1 = Some(head);
+            latest.head = Some(head);
         }
+
         let start = entries.first().map_or(head, |entry| entry.link.previous());
         // All clients may have left.
         let _ = answer.send(Bounds {
@@ -296,9 +320,11 @@ impl SharedState {
         let page = self.read(page_after(stream, after), &mut answer).await;
         let segment = page.map(|page| Arc::new(Segment::new(after, &page, Some(&topic))));
         let is_held = self.segments.lock().finish(&key, segment.as_ref());
+
         let Some(segment) = segment else { return };
         // All clients may have left.
         let _ = answer.send(Arc::clone(&segment));
+
         if is_held {
             sleep(SEGMENT_LIFETIME).await;
             self.segments.lock().remove(&key, &segment);
@@ -307,7 +333,7 @@ impl SharedState {
 }
 
 impl BoundsReads {
-    fn latest(&mut self, key: &BoundsKey) -> Option<(Instant, Option<Position>)> {
+    fn latest(&mut self, key: &BoundsKey) -> Option<RecentRead> {
         let now = Instant::now();
         while self.recent.pop_expired(now).is_some() {}
         self.recent.get(key).copied()
@@ -323,6 +349,7 @@ impl Segments {
         else {
             return false;
         };
+
         self.bytes += segment.bytes();
         self.by_stream
             .entry(Arc::clone(key))

@@ -8,11 +8,11 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::Message;
 use switchboard_wire::stored::{Entry, Link, Page, Position};
 
-use crate::recovery::cursors::Finding;
+use crate::recovery::cursors::CheckResult;
 
 /// Message from the store.
 #[derive(Debug)]
-pub(super) struct Recovered {
+pub(super) struct RecoveredMessage {
     pub(super) tail: Arc<PushTail>,
     pub(super) devices: Vec<Arc<str>>,
     pub(super) except: Vec<ConnectionId>,
@@ -24,7 +24,7 @@ pub(super) struct Segment {
     after: u64,
     head: Position,
     /// Messages in order; `None` for one that can't be decoded.
-    messages: Vec<(Link, Option<Recovered>)>,
+    messages: Vec<(Link, Option<RecoveredMessage>)>,
 }
 
 impl Segment {
@@ -38,27 +38,28 @@ impl Segment {
                 devices,
                 except,
             } = StoredMessage::of(entry)?;
-            let (topic, link) = (topic.cloned(), Some(entry.link));
             let tail = PushTail::of(&Message {
                 id: (*id).into(),
-                topic: topic.clone(),
+                topic: topic.cloned(),
                 event,
                 data,
-                link,
+                link: Some(entry.link),
                 ..Message::default()
             });
+
             // No sender has resolved this copy, so it is due at every connection.
             let tail = if topic.is_some() {
                 tail.shared(Revision::MAX)
             } else {
                 tail
             };
-            Some(Recovered {
+            Some(RecoveredMessage {
                 tail: Arc::new(tail),
                 devices,
                 except,
             })
         };
+
         let messages = page
             .entries
             .iter()
@@ -91,26 +92,33 @@ impl Segment {
     pub(super) fn after(
         &self,
         position: Position,
-        is_meant: impl Fn(&Recovered) -> bool,
-    ) -> Finding {
-        let rest = &self.messages[self
+        is_meant: impl Fn(&RecoveredMessage) -> bool,
+    ) -> CheckResult {
+        let passed = self
             .messages
-            .partition_point(|(link, _)| link.position.offset <= position.offset)..];
+            .partition_point(|(link, _)| link.position.offset <= position.offset);
+        let rest = &self.messages[passed..];
         match rest.first() {
-            None if self.head == position => return Finding::Current,
-            None => return Finding::Gap(self.head),
-            Some((link, _)) if link.previous() != position => return Finding::Gap(link.previous()),
-            Some((link, None)) => return Finding::Gap(link.position),
+            None if self.head == position => return CheckResult::Current,
+            None => return CheckResult::Gap(self.head),
+            Some((link, _)) if link.previous() != position => {
+                return CheckResult::Gap(link.previous());
+            }
+            Some((link, None)) => return CheckResult::Gap(link.position),
             Some(_) => {}
         }
+
         let mut cursor = position;
-        let chain = rest.iter().map_while(|(link, message)| {
-            let follows = link.previous() == std::mem::replace(&mut cursor, link.position);
-            message
-                .as_ref()
-                .filter(|_| follows)
-                .map(|message| (Arc::clone(&message.tail), is_meant(message)))
-        });
-        Finding::Messages(chain.collect(), self.head.offset)
+        let mut chain = Vec::new();
+        for (link, message) in rest {
+            let Some(message) = message else { break };
+            if link.previous() != cursor {
+                break;
+            }
+
+            chain.push((Arc::clone(&message.tail), is_meant(message)));
+            cursor = link.position;
+        }
+        CheckResult::Messages(chain, self.head.offset)
     }
 }
