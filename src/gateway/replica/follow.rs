@@ -5,7 +5,7 @@
 //! however long the load takes, and a new watch goes on where the last one ended. A node of an
 //! earlier release sends all topics with the sessions instead, also to a partial replica.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use switchboard_wire::peer::{FoundUser, FoundUsers, WatchFrame, WatchFrom};
 use switchboard_wire::versions::{TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{TopicList, WatchAnswer, WatchRequest};
 
-use super::lookups::{FoundTopics, Lookup, WHOM_MAX};
+use super::lookups::{FoundTopics, LOOKUP_NAMES_MAX, Lookup};
 use super::requests::in_requests;
 use super::store::Writer;
 use super::{MemberChange, Replica};
@@ -55,7 +55,7 @@ pub(crate) enum WatchNews<'a> {
 }
 
 /// Call that passes news on, before the replica shows the changes.
-type Tell = Box<dyn Fn(WatchNews<'_>) + Send + Sync>;
+type OnNews = Box<dyn Fn(WatchNews<'_>) + Send + Sync>;
 
 /// Applies the frames of a watch to the replica. A snapshot is built aside. Readers see it when it
 /// is complete and not older than the shown state, so that reads never go back.
@@ -74,7 +74,7 @@ pub(super) struct WatchFollower {
     lookups: VecDeque<Lookup>,
     /// Parts of the answer to the oldest lookup so far.
     found: TopicList,
-    tell: Option<Tell>,
+    on_news: Option<OnNews>,
 }
 
 #[derive(Debug)]
@@ -95,14 +95,17 @@ impl WatchFollower {
             stamps: VecDeque::new(),
             lookups: VecDeque::new(),
             found: Vec::new(),
-            tell: None,
+            on_news: None,
         }
     }
 
-    /// Calls `tell` with all news.
-    pub(super) fn telling(self, tell: impl Fn(WatchNews<'_>) + Send + Sync + 'static) -> Self {
+    /// Calls `on_news` with all news.
+    pub(super) fn with_listener(
+        self,
+        on_news: impl Fn(WatchNews<'_>) + Send + Sync + 'static,
+    ) -> Self {
         Self {
-            tell: Some(Box::new(tell)),
+            on_news: Some(Box::new(on_news)),
             ..self
         }
     }
@@ -112,10 +115,13 @@ impl WatchFollower {
         self.outgoing.clear();
         self.stamps.clear();
         self.found.clear();
-        self.lookups
-            .drain(..)
-            .for_each(|lookup| self.replica.requests.look_up(lookup));
-        self.aside.take_if(|aside| !aside.complete);
+        for lookup in self.lookups.drain(..) {
+            self.replica.requests.look_up(lookup);
+        }
+        if self.aside.as_ref().is_some_and(|aside| !aside.complete) {
+            self.aside = None;
+        }
+
         self.snapshot
             .unwrap_or_else(|| WatchFrom::After(self.writer().store.revision()))
     }
@@ -125,6 +131,7 @@ impl WatchFollower {
         self.version = version;
         self.replica.requests.begin_watch();
         self.open_topics()?;
+
         let (needs_pages, after) = match self.snapshot {
             Some(from) => (from == WatchFrom::Sessions, None),
             None => (!self.writer().store.is_whole(), self.writer().loaded_to),
@@ -139,19 +146,24 @@ impl WatchFollower {
         } else if needs_pages && version >= WATCH_REQUESTS {
             self.outgoing.push_back(WatchRequest::Load(after));
         } else if needs_pages {
-            (self.snapshot, self.aside) = (Some(WatchFrom::Snapshot), None);
+            self.restart_from(WatchFrom::Snapshot);
             return Err(WatchEnd::NoPages);
         }
+
         self.collect();
         Ok(())
     }
 
+    /// Makes the next watch begin with a snapshot.
+    fn restart_from(&mut self, snapshot: WatchFrom) {
+        self.snapshot = Some(snapshot);
+        self.aside = None;
+    }
+
     /// Asks for the next page of topics, if a full replica lacks some.
     fn open_topics(&mut self) -> Result<(), WatchEnd> {
-        let (asks, is_full) = (
-            self.version >= TOPIC_REQUESTS,
-            self.replica.users_max.is_none(),
-        );
+        let asks = self.version >= TOPIC_REQUESTS;
+        let is_full = self.replica.users_max.is_none();
         let (has_all, after) = match self.snapshot {
             Some(_) => (!asks, None),
             None => (
@@ -159,12 +171,13 @@ impl WatchFollower {
                 self.writer().topics_loaded_to.clone(),
             ),
         };
+
         match (has_all, asks) {
             (false, true) if is_full => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
             (true, true) if is_full => {}
             (true, false) | (false, true) => {}
             (true, true) | (false, false) => {
-                (self.snapshot, self.aside) = (Some(WatchFrom::Sessions), None);
+                self.restart_from(WatchFrom::Sessions);
                 return Err(WatchEnd::OtherTopics);
             }
         }
@@ -174,11 +187,9 @@ impl WatchFollower {
     /// Lets the node leave out the changes that a partial replica of this gateway does not need.
     /// `None` asks for all changes.
     pub(super) fn filter(&mut self, gateway: Option<Arc<str>>) {
-        self.outgoing.extend(
-            self.replica
-                .users_max
-                .map(|_| WatchRequest::Filter(gateway)),
-        );
+        if self.replica.users_max.is_some() {
+            self.outgoing.push_back(WatchRequest::Filter(gateway));
+        }
     }
 
     /// Whether there is room for a stamp that a reader waits for.
@@ -192,6 +203,7 @@ impl WatchFollower {
         if !is_urgent && self.stamps.is_empty() {
             return self.outgoing.push_back(WatchRequest::IdleStamp(stamp));
         }
+
         self.outgoing.push_back(WatchRequest::Stamp(stamp));
         self.stamps.push_back(stamp);
         // Without a quorum no stamp comes back, and only the newest ones matter.
@@ -203,11 +215,12 @@ impl WatchFollower {
     /// Takes over the requests of the rest of the gateway.
     pub(super) fn collect(&mut self) {
         self.outgoing.extend(self.replica.requests.take());
+
         if self.snapshot.is_none() {
             let pins = self.replica.requests.take_new_topic_pins().into_iter();
             let store = &self.writer().store;
             let missing: Vec<_> = pins.filter(|topic| !store.holds_topic(topic)).collect();
-            for some in missing.chunks(WHOM_MAX) {
+            for some in missing.chunks(LOOKUP_NAMES_MAX) {
                 self.send(Lookup::Topics {
                     topics: some.to_vec(),
                     need: Need::Recurring,
@@ -215,6 +228,7 @@ impl WatchFollower {
                 });
             }
         }
+
         while self.lookups.len() < LOOKUPS_UNDER_WAY.get()
             && let Some(lookup) = self.replica.requests.next_lookup()
         {
@@ -224,7 +238,7 @@ impl WatchFollower {
 
     fn send(&mut self, lookup: Lookup) {
         let keep = self.replica.users_max.is_some();
-        self.outgoing.push_back(match &lookup {
+        let request = match &lookup {
             Lookup::Users { whom, .. } if self.version >= WATCH_REQUESTS => WatchRequest::Find {
                 whom: whom.clone(),
                 keep,
@@ -236,7 +250,9 @@ impl WatchFollower {
                 }
             }
             _ => return,
-        });
+        };
+
+        self.outgoing.push_back(request);
         self.lookups.push_back(lookup);
     }
 
@@ -252,10 +268,12 @@ impl WatchFollower {
                 let writer = self.writer();
                 writer.advance(revision);
                 writer.load_connections(&connections);
+
                 let after = writer.loaded_to;
-                match more {
-                    true => self.outgoing.push_back(WatchRequest::Load(after)),
-                    false => writer.end_load(),
+                if more {
+                    self.outgoing.push_back(WatchRequest::Load(after));
+                } else {
+                    writer.end_load();
                 }
                 self.show_if_newer();
             }
@@ -273,10 +291,12 @@ impl WatchFollower {
                 writer.advance(revision);
                 writer.load_topics(&topics);
                 writer.topics_loaded_to = topics.pop().map(|(name, _)| name);
+
                 let after = writer.topics_loaded_to.clone();
-                match more {
-                    true => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
-                    false => writer.end_topics(),
+                if more {
+                    self.outgoing.push_back(WatchRequest::LoadTopics(after));
+                } else {
+                    writer.end_topics();
                 }
                 self.show_if_newer();
             }
@@ -286,9 +306,9 @@ impl WatchFollower {
                 just_left,
                 more,
             }) => {
-                just_left
-                    .iter()
-                    .for_each(|topic| self.replica.reachability.note_left(topic));
+                for topic in &just_left {
+                    self.replica.reachability.note_left(topic);
+                }
                 self.found.extend(topics);
                 if !more {
                     self.hold_topics(revision);
@@ -323,10 +343,12 @@ impl WatchFollower {
                 if self.version < TOPIC_REQUESTS {
                     self.aside().writer.end_topics();
                 }
+
                 // A partial replica learns the former connections of each user with its lookup.
                 if self.replica.users_max.is_none() {
                     self.replica.departed.note_gap(revision);
                 }
+
                 let aside = self.aside();
                 aside.writer.advance(revision);
                 aside.complete = true;
@@ -335,7 +357,7 @@ impl WatchFollower {
             WatchFrame::Events {
                 revision, events, ..
             } => {
-                self.tell(WatchNews::Changes(revision, &events));
+                self.on_news(WatchNews::Changes(revision, &events));
                 if revision > self.writer().store.revision() {
                     self.replica.departed.note(revision, &events);
                     self.replica.reachability.note(&events);
@@ -346,7 +368,8 @@ impl WatchFollower {
                     writer.apply(
                         revision,
                         events,
-                        (&self.replica.waiters, &self.replica.topic_waiters),
+                        &self.replica.waiters,
+                        &self.replica.topic_waiters,
                     );
                 }
                 self.show_if_newer();
@@ -354,7 +377,10 @@ impl WatchFollower {
             WatchFrame::Progress { revision, stamp } => {
                 self.writer().advance(revision);
                 self.show_if_newer();
-                if let (Some(stamp), None) = (stamp, &self.aside) {
+
+                if let Some(stamp) = stamp
+                    && self.aside.is_none()
+                {
                     if let Some(oldest) = self.stamps.front().filter(|sent| **sent <= stamp) {
                         let took = Duration::from_nanos(self.replica.now().saturating_sub(*oldest));
                         self.replica.reachability.note_read(took);
@@ -364,7 +390,7 @@ impl WatchFollower {
                 }
             }
             WatchFrame::Compacted { .. } => {
-                (self.snapshot, self.aside) = (Some(WatchFrom::Sessions), None);
+                self.restart_from(WatchFrom::Sessions);
                 return Err(WatchEnd::Compacted);
             }
             WatchFrame::Ended { why } => return Err(WatchEnd::Node(why)),
@@ -375,11 +401,15 @@ impl WatchFollower {
 
     /// Stores the users of an answer, and lets the node forget those that make room for them.
     fn hold(&mut self, found: &FoundUsers) {
-        let (writer, mut forgotten) = (self.writer(), Vec::new());
+        let writer = self.writer();
+        let mut forgotten = Vec::new();
         writer.advance(found.revision);
         for FoundUser { user, connections } in &found.users {
-            forgotten.extend(user.iter().flat_map(|user| writer.hold(user, connections)));
+            if let Some(user) = user {
+                forgotten.extend(writer.hold(user, connections));
+            }
         }
+
         // A reader may have pinned an evicted user, and then found it in memory.
         self.outgoing.extend(self.replica.requests.take());
         self.outgoing
@@ -397,10 +427,8 @@ impl WatchFollower {
     /// Answers the oldest lookup with the parts that have arrived, and stores its topics if they
     /// are needed again.
     fn hold_topics(&mut self, revision: Revision) {
-        let (list, requests) = (
-            std::mem::take(&mut self.found),
-            Arc::clone(&self.replica.requests),
-        );
+        let list = std::mem::take(&mut self.found);
+        let requests = Arc::clone(&self.replica.requests);
         let Some(Lookup::Topics {
             topics,
             need,
@@ -409,6 +437,7 @@ impl WatchFollower {
         else {
             return;
         };
+
         self.writer().advance(revision);
         if need == Need::Recurring {
             let forgotten = self.writer().hold_topics(&topics, &list, &requests);
@@ -417,28 +446,31 @@ impl WatchFollower {
                     .extend(in_requests(&forgotten, WatchRequest::Forget));
             }
         }
-        let (store, epochs) = (
-            &self.writer().store,
-            list.iter()
-                .map(|(topic, of)| (topic, of))
-                .collect::<BTreeMap<_, _>>(),
-        );
+
+        let store = &self.writer().store;
+        let epochs = list
+            .iter()
+            .map(|(topic, of)| (topic, of))
+            .collect::<BTreeMap<_, _>>();
         let live = |topic| AtRevision {
             value: epochs.get(topic).map_or_else(Vec::new, |of| store.live(of)),
             revision,
         };
         let sessions = topics.iter().map(live).collect();
+
         self.show_if_newer();
-        topics
-            .iter()
-            .for_each(|topic| self.replica.topic_waiters.wake(topic));
-        // The asker may have given up.
-        let _ = asker.map(|asker| asker.send(FoundTopics { sessions, list }));
+        for topic in &topics {
+            self.replica.topic_waiters.wake(topic);
+        }
+        if let Some(asker) = asker {
+            // The asker may have given up.
+            let _ = asker.send(FoundTopics { sessions, list });
+        }
     }
 
-    fn tell(&self, news: WatchNews<'_>) {
-        if let Some(tell) = &self.tell {
-            tell(news);
+    fn on_news(&self, news: WatchNews<'_>) {
+        if let Some(on_news) = &self.on_news {
+            on_news(news);
         }
     }
 
@@ -473,45 +505,54 @@ impl WatchFollower {
             self.show_members(None);
             self.replica.waiters.note_gap();
             self.replica.topic_waiters.note_gap();
-            self.tell(WatchNews::Gap);
+            self.on_news(WatchNews::Gap);
         } else if let Some(changes) = self.shown.take_member_changes() {
             self.show_members(Some(&changes));
         }
-        self.replica.tell_drains(&self.shown.store.drains());
-        self.replica.tell_revision(self.shown.store.revision());
+
+        self.replica.publish_drains(&self.shown.store.drains());
+        self.replica.publish_revision(self.shown.store.revision());
     }
 
     /// Shows the snapshot that was built aside, if it is ready. Returns whether it was.
     fn show_snapshot(&mut self) -> bool {
-        let (replica, shown) = (&self.replica, &self.shown.store);
+        let Some(PendingSnapshot { writer, complete }) = &self.aside else {
+            return false;
+        };
+        let replica = &self.replica;
+        let shown = &self.shown.store;
+        let next = &writer.store;
+
         // A full replica waits for its first page, which is the only one of a small directory.
         let is_partial = replica.users_max.is_some();
-        let show = |PendingSnapshot { writer, complete }: &mut PendingSnapshot| {
-            let (next, has_page) = (&writer.store, writer.loaded_to.is_some());
-            let show_with_pins = |pins: &BTreeSet<Arc<str>>| {
-                // A pinned topic never vanishes, so its members never seem to leave.
-                let has_pins = pins
-                    .iter()
-                    .all(|topic| next.holds_topic(topic) || !shown.holds_topic(topic));
-                if has_pins {
-                    replica.reachability.note_gap();
-                    replica.show(next);
-                }
-                has_pins
-            };
-            *complete
-                && (is_partial || next.is_whole() || has_page)
-                && next.revision() >= shown.revision()
-                && replica.requests.with_topic_pins(show_with_pins)
-        };
-        self.aside
-            .take_if(show)
-            .map(|aside| self.shown = aside.writer)
-            .is_some()
+        let has_page = writer.loaded_to.is_some();
+        let is_ready = *complete
+            && (is_partial || next.is_whole() || has_page)
+            && next.revision() >= shown.revision();
+        if !is_ready {
+            return false;
+        }
+
+        let is_shown = replica.requests.with_topic_pins(|pins| {
+            // A pinned topic never vanishes, so its members never seem to leave.
+            let has_pins = pins
+                .iter()
+                .all(|topic| next.holds_topic(topic) || !shown.holds_topic(topic));
+            if has_pins {
+                replica.reachability.note_gap();
+                replica.show(next);
+            }
+            has_pins
+        });
+
+        if is_shown && let Some(aside) = self.aside.take() {
+            self.shown = aside.writer;
+        }
+        is_shown
     }
 
     fn show_members(&self, changes: Option<&[MemberChange]>) {
-        self.tell(WatchNews::Members(
+        self.on_news(WatchNews::Members(
             &self.shown.store.members(&[]).unwrap_or_default(),
             changes,
         ));

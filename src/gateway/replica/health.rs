@@ -1,4 +1,4 @@
-//! Diagnosis of a replica that is not confirmed. Renewals of the lease use another stream than the
+//! Diagnosis of a replica that is not confirmed. Renewals of the lease use another link than the
 //! watch, so they tell a missing majority from a broken watch.
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,7 +25,7 @@ pub(crate) struct ReplicaHealth {
     /// Renewals that succeeded in a row since the last echo.
     renewals: AtomicU32,
     /// Reason why the latest watch since the last echo ended or did not begin.
-    trouble: Lock<Option<String>>,
+    watch_error: Lock<Option<String>>,
     warnings: LogThrottle,
 }
 
@@ -35,7 +35,7 @@ impl Default for ReplicaHealth {
         Self {
             outage: Outage::default(),
             renewals: AtomicU32::new(0),
-            trouble: Lock::default(),
+            watch_error: Lock::default(),
             warnings,
         }
     }
@@ -47,6 +47,7 @@ impl ReplicaHealth {
         if !has_succeeded {
             return self.renewals.store(0, Ordering::Relaxed);
         }
+
         self.outage.end();
         self.renewals.fetch_add(1, Ordering::Relaxed);
         if self.is_stale() && self.warnings.is_due() {
@@ -60,11 +61,11 @@ impl ReplicaHealth {
     pub(super) fn note_echo(&self) {
         self.outage.end();
         self.renewals.store(0, Ordering::Relaxed);
-        *self.trouble.lock() = None;
+        *self.watch_error.lock() = None;
     }
 
-    pub(super) fn note_trouble(&self, sentence: String) {
-        *self.trouble.lock() = Some(sentence);
+    pub(super) fn note_watch_error(&self, sentence: String) {
+        *self.watch_error.lock() = Some(sentence);
     }
 
     /// Whether the replica has stayed unconfirmed beside a healthy majority.
@@ -79,7 +80,7 @@ impl ReplicaHealth {
                 "it is being loaded, or changes arrive faster than this gateway applies them",
             )
         };
-        self.trouble.lock().clone().unwrap_or_else(slow)
+        self.watch_error.lock().clone().unwrap_or_else(slow)
     }
 
     /// Reason why the replica is not confirmed, for callers.
@@ -98,8 +99,12 @@ mod tests {
     #[tokio::test]
     async fn only_a_replica_beside_a_majority_is_stale() {
         let health = ReplicaHealth::default();
-        let renew = |times| (0..times).for_each(|_| health.note_renewal(true));
-        health.note_trouble(String::from("the watch ended"));
+        let renew = |times| {
+            for _ in 0..times {
+                health.note_renewal(true);
+            }
+        };
+        health.note_watch_error(String::from("the watch ended"));
         renew(RENEWALS_OF_A_FAULT - 1);
         assert_eq!(
             (health.is_stale(), health.obstacle()),

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::Replica;
 
 /// Users or topics in one request.
-pub(super) const WHOM_MAX: usize = 256;
+pub(super) const LOOKUP_NAMES_MAX: usize = 256;
 
 /// Time from the last confirmation of the replica until lookups give up. The change from a frozen
 /// node to another one fits into it.
@@ -79,7 +79,7 @@ impl Replica {
     /// Finds connections at a directory node. Returns one value for each entry of `whom`, in order.
     pub(super) async fn find(&self, whom: &[Who]) -> Result<Located, FreshnessError> {
         let mut found = Vec::with_capacity(whom.len());
-        for whom in whom.chunks(WHOM_MAX) {
+        for whom in whom.chunks(LOOKUP_NAMES_MAX) {
             match self.ask(whom).await {
                 Err(FreshnessError::TooMany) if whom.len() > 1 => {
                     for who in whom {
@@ -104,8 +104,10 @@ impl Replica {
             });
             answer
         };
-        let (deadline, mut all) = (Deadline::after(patience), FoundTopics::default());
-        for answer in topics.chunks(WHOM_MAX).map(ask).collect::<Vec<_>>() {
+
+        let deadline = Deadline::after(patience);
+        let mut all = FoundTopics::default();
+        for answer in topics.chunks(LOOKUP_NAMES_MAX).map(ask).collect::<Vec<_>>() {
             let FoundTopics { sessions, list } = deadline.limit(answer).await.ok()?.ok()?;
             all.sessions.extend(sessions);
             all.list.extend(list);
@@ -119,6 +121,7 @@ impl Replica {
             whom: whom.to_vec(),
             asker,
         });
+
         let deadline = Deadline::after(
             PATIENCE
                 .saturating_sub(self.staleness().unwrap_or_default())
@@ -136,17 +139,16 @@ impl Replica {
                 Ok(_) | Err(_) => return Err(FreshnessError::NoQuorum),
             },
         };
+
         // The answer has no attachments.
-        for (epoch, session) in found
-            .sessions
-            .iter_mut()
-            .filter(|(_, session)| session.addresses.peer.is_none())
-        {
-            *session = self
-                .session(*epoch)
-                .value
-                .unwrap_or_else(|| Arc::clone(session));
+        for (epoch, session) in &mut found.sessions {
+            if session.addresses.peer.is_none()
+                && let Some(known) = self.session(*epoch).value
+            {
+                *session = known;
+            }
         }
+
         if found.users.len() == whom.len() {
             Ok(locate(found))
         } else {
@@ -155,14 +157,14 @@ impl Replica {
     }
 }
 
-fn locate(
-    FoundUsers {
+fn locate(found: FoundUsers) -> Located {
+    let FoundUsers {
         revision,
         sessions,
         users,
-    }: FoundUsers,
-) -> Located {
+    } = found;
     let sessions: BTreeMap<Epoch, Arc<Session>> = sessions.into_iter().collect();
+
     let of_user = |user: FoundUser| {
         let found = user.connections.into_iter().filter_map(|(id, connection)| {
             Some(LocatedConnection {

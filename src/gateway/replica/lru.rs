@@ -79,19 +79,21 @@ impl EvictionOrder {
         pinned: &BTreeSet<Arc<str>>,
     ) -> Vec<Arc<str>> {
         self.order.insert((held.add(name), Arc::clone(name)));
+
         let mut gone = Vec::new();
         while self.order.len() > self.names_max.saturating_add(pinned.len()) {
             let Some((seen, name)) = self.order.pop_first() else {
                 break;
             };
-            let used = match pinned.contains(&name) {
-                true => held.add(&name),
-                false => held
-                    .used
+            let used = if pinned.contains(&name) {
+                held.add(&name)
+            } else {
+                held.used
                     .pin()
                     .get(&name)
-                    .map_or(seen, |used| used.load(Ordering::Relaxed)),
+                    .map_or(seen, |used| used.load(Ordering::Relaxed))
             };
+
             if used > seen {
                 self.order.insert((used, name));
             } else {
@@ -109,7 +111,8 @@ mod tests {
 
     #[test]
     fn who_was_not_asked_for_the_longest_goes() {
-        let (held, mut ages) = (CachedNames::default(), EvictionOrder::new(3));
+        let held = CachedNames::default();
+        let mut ages = EvictionOrder::new(3);
         let mut add = |user: &str| {
             ages.add(&held, &user.into(), &BTreeSet::new())
                 .iter()
@@ -131,11 +134,9 @@ mod tests {
 
     #[test]
     fn pinned_names_stay_beside_the_others() {
-        let (held, mut ages, pinned) = (
-            CachedNames::default(),
-            EvictionOrder::new(1),
-            BTreeSet::from(["a".into()]),
-        );
+        let held = CachedNames::default();
+        let mut ages = EvictionOrder::new(1);
+        let pinned = BTreeSet::from(["a".into()]);
         let mut add = |name: &str, pinned| ages.add(&held, &name.into(), pinned).concat();
         assert_eq!(
             ["a", "b", "c", "d"].map(|name| add(name, &pinned)),

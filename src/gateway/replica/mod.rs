@@ -75,8 +75,10 @@ pub struct Replica {
     waiters: Waiters,
     /// Waiters for topics, each of which pins its topic.
     topic_waiters: Waiters,
-    /// Start time on tokio's clock, and on the clock that also counts sleep.
-    started: (Instant, Duration),
+    /// Start time on tokio's clock.
+    started: Instant,
+    /// Start time on the clock that also counts sleep.
+    started_boottime: Duration,
     /// Last stamp that was taken.
     stamped: AtomicU64,
     /// Newest stamp that came back.
@@ -99,6 +101,7 @@ impl Replica {
             ReplicaMode::Full => None,
             ReplicaMode::Lru(users) => Some(users),
         };
+
         let requests = Arc::<PendingRequests>::default();
         let waiters = users_max.map_or_else(Waiters::default, |_| {
             let requests = Arc::clone(&requests);
@@ -110,6 +113,7 @@ impl Replica {
         let topic_waiters = Waiters::telling(Box::new(move |topic, is_pinned| {
             pins.set_topic_pin(topic, is_pinned)
         }));
+
         Self {
             store: ArcSwap::default(),
             loaded: AtomicBool::new(false),
@@ -119,7 +123,8 @@ impl Replica {
             reachability: Reachability::default(),
             waiters,
             topic_waiters,
-            started: (Instant::now(), clock::boottime()),
+            started: Instant::now(),
+            started_boottime: clock::boottime(),
             stamped: AtomicU64::new(0),
             echoed: watch::Sender::new(0),
             last_echo: AtomicU64::new(0),
@@ -153,6 +158,7 @@ impl Replica {
         if let held @ Some(_) = self.held_members(topics) {
             return held;
         }
+
         let mut found = HeldTopics::default();
         found.load(&self.find_topics(topics, Need::Recurring).await?.list);
         Some(found.members)
@@ -181,7 +187,7 @@ impl Replica {
     }
 
     /// Updates the gauges of the replica.
-    pub(super) fn show_figures(&self) {
+    pub(super) fn update_gauges(&self) {
         if let Some(age) = self.staleness() {
             self.metrics.cache_staleness(age);
         }
@@ -227,10 +233,8 @@ impl Replica {
     /// Nanoseconds since the replica was created, on the clock that is ahead. Only one clock counts
     /// the time of a suspended machine; only the other one follows a test that moves time.
     fn now(&self) -> u64 {
-        let (running, booted) = self.started;
-        let age = running
-            .elapsed()
-            .max(clock::boottime().saturating_sub(booted));
+        let with_sleep = clock::boottime().saturating_sub(self.started_boottime);
+        let age = self.started.elapsed().max(with_sleep);
         u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)
     }
 
@@ -248,8 +252,13 @@ impl Replica {
     fn echo(&self, stamp: u64) {
         self.health.note_echo();
         self.last_echo.fetch_max(stamp, Ordering::SeqCst);
-        self.echoed
-            .send_if_modified(|echoed| std::mem::replace(echoed, stamp.max(*echoed)) < stamp);
+        self.echoed.send_if_modified(|echoed| {
+            let is_newer = stamp > *echoed;
+            if is_newer {
+                *echoed = stamp;
+            }
+            is_newer
+        });
     }
 
     /// Creates a replica without a directory node to ask.
@@ -279,15 +288,15 @@ impl Replica {
             url: Some(url.into()),
             ..Default::default()
         };
-        let (gateway, nonce) = (gateway.into(), "n".into());
         let session = Session {
-            gateway,
-            nonce,
+            gateway: gateway.into(),
+            nonce: "n".into(),
             attempt: 1,
             lease_ms: 3000,
             addresses,
             attachment: None,
         };
+
         let mut writer = self.empty();
         writer.load_sessions(vec![(epoch, Arc::new(session))], Vec::new());
         writer.end_topics();
@@ -300,9 +309,11 @@ impl Replica {
         self.loaded.store(true, Ordering::Release);
     }
 
-    fn tell_drains(&self, drains: &Drains) {
-        self.drains.send_if_modified(|told| {
-            !Arc::ptr_eq(&std::mem::replace(told, Arc::clone(drains)), drains)
+    fn publish_drains(&self, drains: &Drains) {
+        self.drains.send_if_modified(|shown| {
+            let is_new = !Arc::ptr_eq(shown, drains);
+            *shown = Arc::clone(drains);
+            is_new
         });
     }
 
@@ -311,13 +322,11 @@ impl Replica {
         self.drains.subscribe()
     }
 
-    fn tell_revision(&self, revision: Revision) {
+    fn publish_revision(&self, revision: Revision) {
         self.revisions
             .send_if_modified(|shown| std::mem::replace(shown, revision) != revision);
     }
-}
 
-impl Replica {
     /// Connections of a user, if the replica holds the user.
     fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let found = self.store.load().user(user);
@@ -347,6 +356,7 @@ impl View for Replica {
                     found[at] = Some(answer);
                 }
             }
+
             Ok(found
                 .into_iter()
                 .map(|found| found.expect("all that were missing were asked for"))
@@ -371,10 +381,10 @@ impl View for Replica {
 
     fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
         let all = self.store.load().endpoints(whom)?;
-        all.iter().for_each(|at| {
+        for at in &all {
             self.metrics
-                .looked_up(self.users_max.is_some() || !at.value.is_empty())
-        });
+                .looked_up(self.users_max.is_some() || !at.value.is_empty());
+        }
         Some(all)
     }
 
@@ -392,6 +402,7 @@ impl View for Replica {
             if let Some(found) = found {
                 return Ok(found);
             }
+
             let found = Box::pin(self.find(&[Who::Holder(id)])).await?.pop();
             let AtRevision { value, revision } = found.ok_or(FreshnessError::NoQuorum)?;
             Ok(AtRevision {
@@ -485,6 +496,7 @@ impl View for Replica {
             let before = self.stamped.load(Ordering::SeqCst);
             let mut echoed = self.echoed.subscribe();
             self.wanted.notify_one();
+
             match Deadline::after(LINEARIZE_MAX)
                 .limit(echoed.wait_for(|echoed| *echoed > before))
                 .await
@@ -515,6 +527,7 @@ impl View for Replica {
             if self.users_max.is_some() {
                 self.requests.reach(revision);
             }
+
             let mut shown = self.revisions.subscribe();
             match Deadline::after(within)
                 .limit(shown.wait_for(|shown| *shown >= revision))

@@ -39,6 +39,22 @@ struct State {
     awaited: BTreeSet<Revision>,
 }
 
+impl State {
+    /// Plans to tell the node of a pin, or takes back its end if that is not sent yet.
+    fn keep(&mut self, user: &Arc<str>) {
+        if !self.removed.remove(user) {
+            self.added.insert(Arc::clone(user));
+        }
+    }
+
+    /// Plans to tell the node of the end of a pin, or takes back the pin if that is not sent yet.
+    fn forget(&mut self, user: &Arc<str>) {
+        if !self.added.remove(user) {
+            self.removed.insert(Arc::clone(user));
+        }
+    }
+}
+
 /// Splits users or topics into requests.
 pub(super) fn in_requests(
     users: &[Arc<str>],
@@ -68,50 +84,47 @@ impl PendingRequests {
     }
 
     pub(super) fn pin(&self, users: &[Arc<str>]) {
-        let State {
-            pinned,
-            called,
-            added,
-            removed,
-            ..
-        } = &mut *self.state.lock();
+        let mut state = self.state.lock();
         for user in users {
-            if pinned.insert(Arc::clone(user)) && !called.contains(user) && !removed.remove(user) {
-                added.insert(Arc::clone(user));
+            if state.pinned.insert(Arc::clone(user)) && !state.called.contains(user) {
+                state.keep(user);
             }
         }
         self.added.notify_one();
     }
 
     pub(super) fn retain_pins(&self, is_needed: impl Fn(&str) -> bool) {
-        let State {
-            pinned,
-            called,
-            added,
-            removed,
-            ..
-        } = &mut *self.state.lock();
-        let unpinned = pinned.extract_if(.., |user| !is_needed(user));
-        removed.extend(unpinned.filter(|user| !called.contains(user) && !added.remove(user)));
+        let mut state = self.state.lock();
+        let unpinned: Vec<_> = state
+            .pinned
+            .extract_if(.., |user| !is_needed(user))
+            .collect();
+
+        for user in &unpinned {
+            if !state.called.contains(user) {
+                state.forget(user);
+            }
+        }
         self.added.notify_one();
     }
 
     /// Pins a user for calls, or ends that. The node learns of it before the next eviction, so a
     /// call that ends sooner causes no request.
     pub(super) fn set_awaited(&self, user: &Arc<str>, is_awaited: bool) {
-        let State {
-            pinned,
-            called,
-            added,
-            removed,
-            ..
-        } = &mut *self.state.lock();
-        let (has_changed, undone, done) = match is_awaited {
-            true => (called.insert(Arc::clone(user)), removed, added),
-            false => (called.remove(user), added, removed),
+        let mut state = self.state.lock();
+        let has_changed = if is_awaited {
+            state.called.insert(Arc::clone(user))
+        } else {
+            state.called.remove(user)
         };
-        if has_changed && !pinned.contains(user) && !undone.remove(user) {
-            done.insert(Arc::clone(user));
+        if !has_changed || state.pinned.contains(user) {
+            return;
+        }
+
+        if is_awaited {
+            state.keep(user);
+        } else {
+            state.forget(user);
         }
     }
 
@@ -122,6 +135,7 @@ impl PendingRequests {
             new_topic_pins,
             ..
         } = &mut *self.state.lock();
+
         if is_pinned {
             topic_pins.insert(Arc::clone(topic));
             new_topic_pins.insert(Arc::clone(topic));
@@ -144,34 +158,22 @@ impl PendingRequests {
 
     /// Prepares for a node that knows no pins.
     pub(super) fn begin_watch(&self) {
-        let State {
-            pinned,
-            called,
-            added,
-            removed,
-            topic_pins,
-            new_topic_pins,
-            ..
-        } = &mut *self.state.lock();
-        *added = &*pinned | &*called;
-        new_topic_pins.clone_from(topic_pins);
-        removed.clear();
+        let state = &mut *self.state.lock();
+        state.added = &state.pinned | &state.called;
+        state.new_topic_pins.clone_from(&state.topic_pins);
+        state.removed.clear();
     }
 
     /// Takes the requests that have no answer.
     pub(super) fn take(&self) -> Vec<WatchRequest> {
-        let State {
-            added,
-            removed,
-            awaited,
-            ..
-        } = &mut *self.state.lock();
-        let mut requests = in_requests(&Vec::from_iter(std::mem::take(added)), WatchRequest::Keep);
-        requests.extend(in_requests(
-            &Vec::from_iter(std::mem::take(removed)),
-            WatchRequest::Forget,
-        ));
-        requests.extend(std::mem::take(awaited).into_iter().map(WatchRequest::Reach));
+        let mut state = self.state.lock();
+        let added = Vec::from_iter(std::mem::take(&mut state.added));
+        let removed = Vec::from_iter(std::mem::take(&mut state.removed));
+        let awaited = std::mem::take(&mut state.awaited);
+
+        let mut requests = in_requests(&added, WatchRequest::Keep);
+        requests.extend(in_requests(&removed, WatchRequest::Forget));
+        requests.extend(awaited.into_iter().map(WatchRequest::Reach));
         requests
     }
 }

@@ -44,11 +44,26 @@ pub(super) struct Store {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Live sessions, each with the number of its connections.
-    sessions: BTreeMap<Epoch, (Arc<Session>, u64)>,
+    sessions: BTreeMap<Epoch, LiveSession>,
     connections: ConnectionMap,
-    census: UserCount,
+    user_count: UserCount,
     topics: HeldTopics,
+}
+
+#[derive(Debug)]
+struct LiveSession {
+    session: Arc<Session>,
+    /// Number of its connections.
+    connections: u64,
+}
+
+impl LiveSession {
+    fn new(session: Arc<Session>) -> Self {
+        Self {
+            session,
+            connections: 0,
+        }
+    }
 }
 
 impl Store {
@@ -63,13 +78,15 @@ impl Store {
     /// Connections of a user. `None` if the replica does not hold the user.
     pub(super) fn user(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let state = self.state.read();
-        let mut value = self.uses(user).then(|| {
-            state
-                .connections
-                .of_user(user, |id, found| state.locate(id, found))
-        })?;
+        if !self.uses(user) {
+            return None;
+        }
+
+        let mut value = state
+            .connections
+            .of_user(user, |id, found| state.locate(id, found));
         value.sort_unstable_by_key(|found| (found.connection.granted, found.id));
-        Some(self.now(value))
+        Some(self.at_revision(value))
     }
 
     /// Connection with this id. The outer `None` means that the replica does not know whether it
@@ -87,10 +104,11 @@ impl Store {
         id: ConnectionId,
     ) -> Option<AtRevision<Option<LocatedConnection>>> {
         let Some(connection) = state.connections.get(id) else {
-            return self.is_whole().then(|| self.now(None));
+            return self.is_whole().then(|| self.at_revision(None));
         };
+
         self.uses(&connection.user);
-        Some(self.now(state.locate(id, connection)))
+        Some(self.at_revision(state.locate(id, connection)))
     }
 
     /// Connections of all these receivers, under one lock. `None` if the replica lacks one of them.
@@ -104,9 +122,10 @@ impl Store {
                 id,
                 granted,
                 device,
-                session: Arc::clone(&state.sessions.get(&id.epoch)?.0),
+                session: Arc::clone(&state.sessions.get(&id.epoch)?.session),
             })
         };
+
         let mut all = Batch::with_capacity(whom.size_hint().1.unwrap_or_default());
         let mut left = ENDPOINTS_AT_ONCE;
         for who in whom {
@@ -116,10 +135,12 @@ impl Store {
                 Who::User(user) if self.uses(&user) => {
                     let mut value = Batch::new();
                     state.connections.grants_of(&user, |id, granted, device| {
-                        value.extend(endpoint(id, granted, device))
+                        if let Some(endpoint) = endpoint(id, granted, device) {
+                            value.push(endpoint);
+                        }
                     });
                     value.sort_unstable_by_key(|found| (found.granted, found.id));
-                    self.now(value)
+                    self.at_revision(value)
                 }
                 Who::User(_) => return None,
             });
@@ -137,7 +158,7 @@ impl Store {
     /// Number of users in memory. A partial replica also holds users who are offline.
     pub(super) fn users_held(&self) -> u64 {
         self.held.as_ref().map_or_else(
-            || self.state.read().census.users(),
+            || self.state.read().user_count.users(),
             |held| held.len() as u64,
         )
     }
@@ -157,7 +178,8 @@ impl Store {
                     after.filter(|id| id.epoch == *epoch).map(|id| id.serial),
                 )
             });
-        self.now(
+
+        self.at_revision(
             live.filter_map(|(id, connection)| state.locate(id, connection))
                 .take(limit)
                 .collect(),
@@ -166,22 +188,22 @@ impl Store {
 
     pub(super) fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
         let state = self.state.read();
-        self.now(
+        self.at_revision(
             state
                 .sessions
                 .iter()
-                .map(|(epoch, (session, count))| (*epoch, Arc::clone(session), *count))
+                .map(|(epoch, live)| (*epoch, Arc::clone(&live.session), live.connections))
                 .collect(),
         )
     }
 
     pub(super) fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
         let state = self.state.read();
-        self.now(
+        self.at_revision(
             state
                 .sessions
                 .get(&epoch)
-                .map(|(session, _)| Arc::clone(session)),
+                .map(|live| Arc::clone(&live.session)),
         )
     }
 
@@ -207,7 +229,7 @@ impl Store {
     pub(super) fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
         let state = self.state.read();
         self.uses_topic(topic)
-            .then(|| self.now(state.live(state.topics.sessions.sessions(topic))))
+            .then(|| self.at_revision(state.live(state.topics.sessions.sessions(topic))))
     }
 
     /// The live ones among these sessions.
@@ -226,15 +248,14 @@ impl Store {
 
     /// Topics with this prefix and with subscribers. `None` unless the replica holds all topics.
     pub(super) fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
-        let (topics, live): (_, Vec<Epoch>) = {
-            let state = self.state.read();
-            self.has_all_topics().then(|| {
-                (
-                    state.topics.sessions.clone(),
-                    state.sessions.keys().copied().collect(),
-                )
-            })?
-        };
+        let state = self.state.read();
+        if !self.has_all_topics() {
+            return None;
+        }
+        let topics = state.topics.sessions.clone();
+        let live: Vec<Epoch> = state.sessions.keys().copied().collect();
+        drop(state);
+
         let names = topics
             .grouped(prefix, |epoch| live.binary_search(&epoch).is_ok())
             .map(|of| of.topic);
@@ -243,15 +264,15 @@ impl Store {
 
     pub(super) fn counts(&self) -> AtRevision<ConnectionCounts> {
         let state = self.state.read();
-        let connections = state.sessions.values().map(|(_, count)| count).sum();
-        self.now(ConnectionCounts {
+        let connections = state.sessions.values().map(|live| live.connections).sum();
+        self.at_revision(ConnectionCounts {
             connections,
-            users: state.census.users(),
+            users: state.user_count.users(),
         })
     }
 
     /// Adds the revision to a value. The caller still holds the lock under which it read the value.
-    fn now<T>(&self, value: T) -> AtRevision<T> {
+    fn at_revision<T>(&self, value: T) -> AtRevision<T> {
         AtRevision {
             value,
             revision: self.revision(),
@@ -262,12 +283,12 @@ impl Store {
 impl State {
     fn live(&self, epochs: impl Iterator<Item = Epoch>) -> Sessions {
         epochs
-            .filter_map(|epoch| Some((epoch, Arc::clone(&self.sessions.get(&epoch)?.0))))
+            .filter_map(|epoch| Some((epoch, Arc::clone(&self.sessions.get(&epoch)?.session))))
             .collect()
     }
 
     fn locate(&self, id: ConnectionId, connection: Connection) -> Option<LocatedConnection> {
-        let session = Arc::clone(&self.sessions.get(&id.epoch)?.0);
+        let session = Arc::clone(&self.sessions.get(&id.epoch)?.session);
         Some(LocatedConnection {
             id,
             connection: Arc::new(connection),
@@ -276,23 +297,24 @@ impl State {
     }
 
     fn attach(&mut self, epoch: Epoch, attachment: Arc<Attachment>) {
-        if let Some((session, _)) = self.sessions.get_mut(&epoch) {
-            *session = session.attached(attachment);
+        if let Some(live) = self.sessions.get_mut(&epoch) {
+            live.session = live.session.attached(attachment);
         }
     }
 
     /// Adds a connection of a live session, or replaces its data.
     fn put(&mut self, id: ConnectionId, connection: &Connection) {
         let before = self.sessions_of(&connection.user);
-        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else {
+        let Some(live) = self.sessions.get_mut(&id.epoch) else {
             return;
         };
-        *count += u64::from(self.connections.put(id, connection));
+        if self.connections.put(id, connection) {
+            live.connections += 1;
+        }
+
         if let Err(place) = before.binary_search(&id.epoch) {
-            self.census.moved(
-                &before,
-                &[&before[..place], &[id.epoch], &before[place..]].concat(),
-            );
+            let after = [&before[..place], &[id.epoch], &before[place..]].concat();
+            self.user_count.moved(&before, &after);
         }
     }
 
@@ -300,16 +322,15 @@ impl State {
         let Some(connection) = self.connections.remove(id) else {
             return;
         };
-        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else {
+        let Some(live) = self.sessions.get_mut(&id.epoch) else {
             return;
         };
-        *count -= 1;
+        live.connections -= 1;
+
         let after = self.sessions_of(&connection.user);
         if let Err(place) = after.binary_search(&id.epoch) {
-            self.census.moved(
-                &[&after[..place], &[id.epoch], &after[place..]].concat(),
-                &after,
-            );
+            let before = [&after[..place], &[id.epoch], &after[place..]].concat();
+            self.user_count.moved(&before, &after);
         }
     }
 
@@ -326,8 +347,8 @@ impl State {
 pub(super) struct Writer {
     pub(super) store: Arc<Store>,
     /// Eviction orders of a partial replica, for users and for topics.
-    ages: Option<EvictionOrder>,
-    topic_ages: Option<EvictionOrder>,
+    eviction: Option<EvictionOrder>,
+    topic_eviction: Option<EvictionOrder>,
     /// Connection up to which a full replica has loaded its pages.
     pub(super) loaded_to: Option<ConnectionId>,
     /// Name up to which a full replica has loaded its topics.
@@ -345,8 +366,8 @@ impl Writer {
                 held: users_max.map(|_| CachedNames::default()),
                 ..Store::default()
             }),
-            ages: users_max.map(EvictionOrder::new),
-            topic_ages: users_max.map(EvictionOrder::new),
+            eviction: users_max.map(EvictionOrder::new),
+            topic_eviction: users_max.map(EvictionOrder::new),
             loaded_to: None,
             topics_loaded_to: None,
             member_changes: None,
@@ -362,22 +383,22 @@ impl Writer {
         connections: &[(ConnectionId, Arc<Connection>)],
     ) -> Vec<Arc<str>> {
         self.change(|writer, state| {
-            let (Some(held), Some(ages)) = (&writer.store.held, &mut writer.ages) else {
+            let (Some(held), Some(eviction)) = (&writer.store.held, &mut writer.eviction) else {
                 return Vec::new();
             };
             if held.contains(user) {
                 return vec![Arc::clone(user)];
             }
-            connections
-                .iter()
-                .for_each(|(id, connection)| state.put(*id, connection));
-            let evicted = ages.add(held, user, &BTreeSet::new());
+
+            for (id, connection) in connections {
+                state.put(*id, connection);
+            }
+
+            let evicted = eviction.add(held, user, &BTreeSet::new());
             for user in &evicted {
-                state
-                    .connections
-                    .of_user(user, |id, _| Some(id))
-                    .into_iter()
-                    .for_each(|id| state.remove(id));
+                for id in state.connections.of_user(user, |id, _| Some(id)) {
+                    state.remove(id);
+                }
             }
             evicted
         })
@@ -385,9 +406,9 @@ impl Writer {
 
     /// Users and topics that a partial replica holds.
     pub(super) fn held(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.ages
+        self.eviction
             .iter()
-            .chain(&self.topic_ages)
+            .chain(&self.topic_eviction)
             .flat_map(EvictionOrder::names)
     }
 
@@ -398,12 +419,11 @@ impl Writer {
         drains: Vec<(Arc<str>, DrainMark)>,
     ) {
         self.change(|_, state| {
-            state.sessions.extend(
-                sessions
-                    .into_iter()
-                    .map(|(epoch, session)| (epoch, (session, 0))),
-            );
+            for (epoch, session) in sessions {
+                state.sessions.insert(epoch, LiveSession::new(session));
+            }
         });
+
         for (gateway, mark) in drains {
             self.set_drain(gateway, Some(mark));
         }
@@ -412,9 +432,9 @@ impl Writer {
     /// Adds the attachments of a snapshot, after its sessions.
     pub(super) fn load_attachments(&mut self, attachments: Vec<(Epoch, Arc<Attachment>)>) {
         self.change(|_, state| {
-            attachments
-                .into_iter()
-                .for_each(|(epoch, attachment)| state.attach(epoch, attachment))
+            for (epoch, attachment) in attachments {
+                state.attach(epoch, attachment);
+            }
         });
     }
 
@@ -425,9 +445,9 @@ impl Writer {
             state
                 .connections
                 .prefetch(connections.iter().map(|(_, connection)| &*connection.user));
-            connections
-                .iter()
-                .for_each(|(id, connection)| state.put(*id, connection));
+            for (id, connection) in connections {
+                state.put(*id, connection);
+            }
         });
         self.loaded_to = self.loaded_to.max(connections.last().map(|(id, _)| *id));
     }
@@ -460,25 +480,28 @@ impl Writer {
     ) -> Vec<Arc<str>> {
         self.change(|writer, state| {
             state.topics.load(found);
-            let (store, mut forgotten) = (&writer.store, Vec::new());
+
+            let store = &writer.store;
+            let mut forgotten = Vec::new();
             for topic in topics {
-                match &mut writer.topic_ages {
-                    _ if store.holds_topic(topic) => forgotten.push(Arc::clone(topic)),
+                if store.holds_topic(topic) {
+                    forgotten.push(Arc::clone(topic));
+                } else if let Some(eviction) = &mut writer.topic_eviction {
                     // A reader pins a topic before it reads, so it finds the topic gone or keeps
                     // it.
-                    Some(ages) => {
-                        forgotten.extend(
-                            requests
-                                .with_topic_pins(|pins| ages.add(&store.held_topics, topic, pins)),
-                        );
-                    }
-                    None => drop(store.held_topics.add(topic)),
+                    let evicted = requests
+                        .with_topic_pins(|pins| eviction.add(&store.held_topics, topic, pins));
+                    forgotten.extend(evicted);
+                } else {
+                    store.held_topics.add(topic);
                 }
             }
-            forgotten
-                .iter()
-                .filter(|topic| !store.holds_topic(topic))
-                .for_each(|topic| state.topics.evict(topic));
+
+            for topic in &forgotten {
+                if !store.holds_topic(topic) {
+                    state.topics.evict(topic);
+                }
+            }
             forgotten
         })
     }
@@ -493,11 +516,13 @@ impl Writer {
         &mut self,
         revision: Revision,
         events: Vec<Event>,
-        waiters: (&Waiters, &Waiters),
+        user_waiters: &Waiters,
+        topic_waiters: &Waiters,
     ) {
         self.change(|writer, state| {
-            waiters.0.note(&events);
-            waiters.1.note_topics(&events);
+            user_waiters.note(&events);
+            topic_waiters.note_topics(&events);
+
             state
                 .connections
                 .prefetch(events.iter().filter_map(Event::user).map(|user| &**user));
@@ -524,6 +549,7 @@ impl Writer {
         let Some(&epoch) = self.dead.front() else {
             return;
         };
+
         let freed = self.change(|_, state| {
             let slice: Vec<ConnectionId> = state
                 .connections
@@ -531,12 +557,12 @@ impl Writer {
                 .take(limit)
                 .map(|(id, _)| id)
                 .collect();
-            let connections = slice
-                .into_iter()
-                .filter_map(|id| state.connections.remove(id))
-                .count();
-            connections.max(state.topics.reclaim(epoch, limit))
+            for id in &slice {
+                state.connections.remove(*id);
+            }
+            slice.len().max(state.topics.reclaim(epoch, limit))
         });
+
         if freed < limit {
             self.dead.pop_front();
         }
@@ -546,6 +572,7 @@ impl Writer {
         let store = Arc::clone(&self.store);
         let mut state = store.state.write();
         let result = change(self, &mut state);
+
         if let Some(changes) = state.topics.changes.take() {
             self.member_changes.get_or_insert_default().extend(changes);
         }
@@ -553,23 +580,23 @@ impl Writer {
     }
 
     fn apply_one(&mut self, state: &mut State, event: Event) {
-        if event
-            .user()
-            .zip(self.store.held.as_ref())
-            .is_some_and(|(user, held)| !held.contains(user))
+        // A partial replica skips the users and topics that it does not hold.
+        if let Some(held) = &self.store.held
+            && event.user().is_some_and(|user| !held.contains(user))
         {
             return;
         }
-        if self.topic_ages.is_some()
+        if self.topic_eviction.is_some()
             && event
                 .topic()
                 .is_some_and(|topic| !self.store.holds_topic(&topic))
         {
             return;
         }
+
         match event {
             Event::SessionOpened { epoch, session } => {
-                drop(state.sessions.insert(epoch, (session, 0)))
+                state.sessions.insert(epoch, LiveSession::new(session));
             }
             Event::SessionEnded { epoch, gateway, .. } => self.end(state, epoch, gateway),
             Event::Opened { id, connection, .. } => state.put(id, &connection),
@@ -615,8 +642,9 @@ impl Writer {
         {
             self.set_drain(gateway, None);
         }
+
         if state.sessions.remove(&epoch).is_some() {
-            state.census.ended(epoch);
+            state.user_count.ended(epoch);
             self.dead.push_back(epoch);
         }
     }

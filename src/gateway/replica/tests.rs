@@ -147,7 +147,8 @@ impl RandomDirectory {
             connections: Vec::new(),
         }];
         for chunk in connections.chunks(3) {
-            let (sessions, drains) = (Vec::new(), Vec::new());
+            let sessions = Vec::new();
+            let drains = Vec::new();
             frames.push(WatchFrame::SnapshotChunk {
                 sessions,
                 drains,

@@ -27,6 +27,7 @@ impl HeldTopics {
         let member = Membership::of(topic);
         let is_member = |held: &Self| member.is_some_and(|member| held.members.contains(&member));
         let was_member = is_member(self);
+
         self.set(topic, epoch, is_added);
         if is_member(self) != was_member {
             self.changes.get_or_insert_default().push(MemberChange {
@@ -39,9 +40,9 @@ impl HeldTopics {
     /// Adds topics and memberships of a snapshot, a page or a lookup. No member arrives by that.
     pub(super) fn load(&mut self, topics: &[(Arc<str>, Vec<Epoch>)]) {
         for (topic, epochs) in topics {
-            epochs
-                .iter()
-                .for_each(|epoch| self.set(topic, *epoch, true));
+            for epoch in epochs {
+                self.set(topic, *epoch, true);
+            }
         }
     }
 
@@ -56,10 +57,11 @@ impl HeldTopics {
             topic: Arc::clone(topic),
             sessions: self.sessions.sessions(topic).collect(),
         });
+
         for Topic { topic, sessions } in all {
-            sessions
-                .into_iter()
-                .for_each(|epoch| self.set(&topic, epoch, false));
+            for epoch in sessions {
+                self.set(&topic, epoch, false);
+            }
         }
     }
 
@@ -71,10 +73,11 @@ impl HeldTopics {
             .take(limit)
             .map(Arc::from)
             .collect();
-        slice
-            .iter()
-            .filter(|topic| self.sessions.remove(topic, epoch))
-            .count()
+
+        for topic in &slice {
+            self.sessions.remove(topic, epoch);
+        }
+        slice.len()
     }
 
     fn set(&mut self, topic: &Arc<str>, epoch: Epoch, is_added: bool) {
@@ -85,6 +88,7 @@ impl HeldTopics {
             (false, true) => self.sessions.insert(topic, epoch),
             (false, false) => self.sessions.remove(topic, epoch),
         };
+
         if is_membership && has_changed {
             self.changes.get_or_insert_default();
         }

@@ -25,16 +25,17 @@ impl UserCount {
         if before == after {
             return;
         }
+
         if !before.is_empty() {
-            let left = self.by_sessions.get_mut(before).map(|count| {
+            if let Some(count) = self.by_sessions.get_mut(before) {
                 *count -= 1;
-                *count
-            });
-            if left == Some(0) {
-                self.by_sessions.remove(before);
+                if *count == 0 {
+                    self.by_sessions.remove(before);
+                }
             }
             self.users -= 1;
         }
+
         if !after.is_empty() {
             self.add(after, 1);
             self.users += 1;
@@ -47,6 +48,7 @@ impl UserCount {
             .by_sessions
             .extract_if(|sessions, _| sessions.contains(&epoch))
             .collect();
+
         for (sessions, users) in touched {
             let rest: Box<[Epoch]> = sessions
                 .iter()
@@ -62,9 +64,10 @@ impl UserCount {
     }
 
     fn add(&mut self, sessions: &[Epoch], users: u64) {
-        match self.by_sessions.get_mut(sessions) {
-            Some(count) => *count += users,
-            None => drop(self.by_sessions.insert(sessions.into(), users)),
+        if let Some(count) = self.by_sessions.get_mut(sessions) {
+            *count += users;
+        } else {
+            self.by_sessions.insert(sessions.into(), users);
         }
     }
 }

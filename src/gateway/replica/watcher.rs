@@ -26,8 +26,11 @@ const RECLAIM_SLICE: usize = 512;
 /// would let large ones keep the pushes and clients that they wake waiting for a second.
 const TURN_MAX: Duration = Duration::from_millis(1);
 
-/// First and longest pause before another node is asked.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// First pause before another node is asked.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// Longest such pause.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Gateway of a replica.
 #[derive(Debug)]
@@ -49,26 +52,32 @@ async fn run(
     mut watch: WatchStream,
 ) -> Result<(), WatchEnd> {
     let lost = |error: std::io::Error| WatchEnd::Node(error.to_string());
-    let (replica, node) = (Arc::clone(&follower.replica), watch.stamper());
+    let replica = Arc::clone(&follower.replica);
+    let node = watch.stamper();
+
     follower.open(watch.version())?;
     follower.filter(owner.filter());
     follower.stamp(true);
+
     let mut beat = std::pin::pin!(sleep(STAMP_AFTER));
     loop {
         follower.collect();
-        while follower
-            .outgoing
-            .pop_front_if(|request| node.try_request(request))
-            .is_some()
-        {}
+        while let Some(request) = follower.outgoing.front()
+            && node.try_request(request)
+        {
+            follower.outgoing.pop_front();
+        }
+
         tokio::select! {
             item = watch.next_item() => {
-                let (echoed, began) = (*replica.echoed.borrow(), Instant::now());
+                let echoed = *replica.echoed.borrow();
+                let began = Instant::now();
                 follower.take(item.map_err(lost)?)?;
                 while let Some(item) = watch.buffered().map_err(lost)? {
                     follower.take(item)?;
                     tokio::task::consume_budget().await;
                 }
+
                 if *replica.echoed.borrow() > echoed {
                     beat.as_mut().reset(Instant::now() + STAMP_AFTER);
                 }
@@ -90,19 +99,21 @@ async fn run(
     }
 }
 
-/// Follows the directory until `stop`, from one node after another. Calls `tell` with all news.
+/// Follows the directory until `stop`, from one node after another. Calls `on_news` with all news.
 pub(crate) async fn follow(
     replica: Arc<Replica>,
     directory: Directory,
     mut owner: Owner,
-    tell: impl Fn(WatchNews<'_>) + Send + Sync + 'static,
+    on_news: impl Fn(WatchNews<'_>) + Send + Sync + 'static,
     stop: CancellationToken,
 ) {
-    let mut follower = WatchFollower::new(Arc::clone(&replica)).telling(tell);
-    let mut pause = PAUSE.0;
+    let mut follower = WatchFollower::new(Arc::clone(&replica)).with_listener(on_news);
+    let mut pause = PAUSE_MIN;
+
     let endless = async {
         loop {
-            let (before, began) = (replica.revision(), Instant::now());
+            let before = replica.revision();
+            let began = Instant::now();
             match directory.open_watch(follower.begin(), true).await {
                 Ok(watch) => {
                     let node = watch.node().to_owned();
@@ -113,7 +124,8 @@ pub(crate) async fn follow(
                     let revision = replica.revision();
                     replica
                         .health
-                        .note_trouble(format!("its latest watch, at {node}, ended: {why}"));
+                        .note_watch_error(format!("its latest watch, at {node}, ended: {why}"));
+
                     // Without a quorum one watch after another ends, and /readyz shows why.
                     if revision > before {
                         tracing::info!(%node, %why, revision, "a watch ended; asking another node");
@@ -123,20 +135,22 @@ pub(crate) async fn follow(
                 }
                 Err(error) => {
                     tracing::debug!(%error, "a directory node does not offer a watch");
-                    replica.health.note_trouble(format!(
+                    replica.health.note_watch_error(format!(
                         "the last node that it asked offers no watch: {error}"
                     ));
                 }
             }
+
             // A node without a majority holds a watch for a while, and serves it as soon as it can.
-            let is_worth_it = replica.revision() > before || began.elapsed() >= PAUSE.1;
-            pause = if is_worth_it {
-                PAUSE.0
+            let was_useful = replica.revision() > before || began.elapsed() >= PAUSE_MAX;
+            pause = if was_useful {
+                PAUSE_MIN
             } else {
-                (pause * 2).min(PAUSE.1)
+                (pause * 2).min(PAUSE_MAX)
             };
             sleep(random::jittered(pause, 0.5)).await;
         }
     };
+
     stop.run_until_cancelled(endless).await;
 }

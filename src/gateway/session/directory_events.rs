@@ -60,12 +60,12 @@ impl DirectoryEventHandler {
             if let Event::Opened { id, connection, .. } = event
                 && Some(id.epoch) != epoch
             {
-                self.table
-                    .draining
-                    .arrived(&connection.user, &connection.device)
-                    .iter()
-                    .for_each(|told| told.close_drained());
+                let draining = &self.table.draining;
+                for handle in &draining.arrived(&connection.user, &connection.device) {
+                    handle.close_drained();
+                }
             }
+
             let Some(epoch) = epoch else { continue };
             match event {
                 Event::Opened { id, connection, .. } if id.epoch == epoch => {
@@ -76,7 +76,7 @@ impl DirectoryEventHandler {
                         .change_profile(id.serial, |profile| profile.meta = Some(Arc::clone(meta)));
                 }
                 Event::ReleaseAsked { id, release, .. } if id.epoch == epoch => {
-                    drop(self.release(*id, release))
+                    self.release(*id, release);
                 }
                 Event::Closed {
                     id,
@@ -85,7 +85,7 @@ impl DirectoryEventHandler {
                 } if id.epoch == epoch => {
                     // The directory has given the ownership away without waiting. It also sends a
                     // release request, unless it had sent one before.
-                    drop(self.release(*id, &Release::superseded()));
+                    self.release(*id, &Release::superseded());
                 }
                 _ => {}
             }
@@ -94,9 +94,9 @@ impl DirectoryEventHandler {
 
     /// Handles a gap in the watch: the registrar has to repeat the registrations that wait for
     /// ownership.
-    pub(crate) fn missed_some(&self) {
+    pub(crate) fn note_watch_gap(&self) {
         // If the queue is full, these clients wait until their time-out.
-        let _ = self.commands.try_send(RegistrarCommand::AskAgain);
+        let _ = self.commands.try_send(RegistrarCommand::RepeatPending);
     }
 
     /// Handles the release requests in the answer to a renewal of this session.
@@ -115,9 +115,11 @@ impl DirectoryEventHandler {
                 None => drop(self.commands.try_send(RegistrarCommand::Forget(*id))),
             }
         }
+
         let mut asked = self.state();
         if revision > asked.revision {
-            (asked.revision, asked.open) = (revision, open);
+            asked.revision = revision;
+            asked.open = open;
         }
     }
 
@@ -146,9 +148,9 @@ impl DirectoryEventHandler {
 
     /// Releases a connection. `None` if this gateway does not have it.
     fn release(&self, id: ConnectionId, release: &Release) -> Option<Arc<Handle>> {
-        self.table
-            .get(id.serial)
-            .filter(|handle| handle.release(id.epoch, release))
+        let handle = self.table.get(id.serial)?;
+        let is_meant = handle.release(id.epoch, release);
+        is_meant.then_some(handle)
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, ReleaseRequests> {

@@ -7,6 +7,15 @@
 //! period. They stay open even longer while a directory node reports that there is no quorum,
 //! because nobody else can be granted anything then.
 
+pub(super) mod directory_client;
+pub(super) mod directory_events;
+pub(super) mod obstacles;
+pub(super) mod registrar;
+pub(super) mod requests;
+pub(super) mod subscription;
+#[cfg(test)]
+mod tests;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 use crate::lease::{Lease, LeaseChange};
 use crate::metrics::GatewayMetrics;
 use crate::table::ConnectionTable;
-use asking::DirectoryClient;
+use directory_client::DirectoryClient;
 use directory_events::DirectoryEventHandler;
 use obstacles::{Obstacle, Obstacles};
 
@@ -51,10 +60,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval between checks of the gateway's own deadline.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for which a directory node's report of a missing quorum counts.
-const NO_QUORUM_COUNTS: Duration = Duration::from_secs(15);
+const NO_QUORUM_VALID_FOR: Duration = Duration::from_secs(15);
 
 /// Reason why a gateway stops without a stop signal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -89,13 +98,13 @@ pub enum ExitReason {
 
 /// Keeper of the gateway's session.
 pub(super) struct SessionKeeper<A> {
-    /// Client for the directory with its own stream, so that renewals never queue behind
+    /// Client for the directory with its own link, so that renewals never queue behind
     /// registrations. It leaves a leader that does not answer within 0.3 of a lease, while there is
     /// time to ask another node.
     pub(super) ask: A,
     pub(super) lease: Arc<Lease>,
     pub(super) table: Arc<ConnectionTable>,
-    pub(super) ours: Arc<DirectoryEventHandler>,
+    pub(super) event_handler: Arc<DirectoryEventHandler>,
     pub(super) metrics: GatewayMetrics,
     /// Whether connections may be exclusive, and so be served only under the lease.
     pub(super) exclusive: bool,
@@ -135,6 +144,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
             Arc::clone(&self.no_quorum),
             self.lost_grace,
         );
+
         tokio::select! {
             kept = self.keep(ending) => kept,
             never = look => match never {},
@@ -149,6 +159,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                 opened = self.open_session() => opened?,
             };
             self.session.send_replace(Some(opened));
+
             match self.renew(opened, &ending).await {
                 RenewalEnd::Ending => {
                     self.end(opened).await;
@@ -170,6 +181,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         let began = Instant::now();
         let had_session = self.open.attempt > 0;
         self.open.attempt += 1;
+
         let mut is_repeated = false;
         loop {
             let sent = clock::boottime();
@@ -178,6 +190,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                 .limit(self.ask.ask_once(body))
                 .await
                 .unwrap_or(Err(Failure::Unknown));
+
             let pause = match answer {
                 Ok(Answer::Opened { epoch, lease_ms }) => {
                     self.lease.hold(
@@ -197,6 +210,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     if began.elapsed() >= self.taken_wait {
                         return Err(ExitReason::Taken { id, epoch });
                     }
+
                     self.obstacles.note(Some(Obstacle::Taken(epoch)));
                     TAKEN_PAUSE
                 }
@@ -215,12 +229,13 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     OPEN_PAUSE
                 }
                 Err(failure) => {
-                    note(&self.no_quorum, &failure);
+                    note_no_quorum(&self.no_quorum, &failure);
                     is_repeated |= failure == Failure::Unknown;
                     self.obstacles.note(Some(Obstacle::Failed(failure)));
                     OPEN_PAUSE
                 }
             };
+
             sleep(random::jittered(pause, 0.5)).await;
         }
     }
@@ -230,13 +245,15 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         // it requires that all known sockets have stopped already.
         self.lease.lose();
         // Takes the change away, so that nobody reports it.
-        let _ = self.lease.turn();
+        let _ = self.lease.take_change();
+
         let fenced = !self.exclusive || self.table.is_empty();
         let body = DirectoryRequest::EndSession {
             epoch,
             reason: Reason::Drained,
             fenced,
         };
+
         let told = Deadline::after(END_TIMEOUT).limit(async {
             while let Err(failure) = self.ask.ask_once(body.clone()).await {
                 tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "the gateway's session is not ended yet");
@@ -246,6 +263,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         if told.await.is_err() {
             tracing::warn!(gateway = %self.open.gateway, epoch, "the directory was not told that the gateway's session is over; its lease will run out");
         }
+
         self.session.send_replace(None);
     }
 
@@ -254,15 +272,20 @@ impl<A: DirectoryClient> SessionKeeper<A> {
     /// delays no other.
     async fn renew(&self, epoch: Epoch, ending: &CancellationToken) -> RenewalEnd {
         let Self {
-            ask, lease, ours, ..
+            ask,
+            lease,
+            event_handler,
+            ..
         } = self;
         let mut fenced = self.fenced.clone();
         let mut under_way: FuturesUnordered<BoxFuture<'_, (Duration, Result<Answer, Failure>)>> =
             FuturesUnordered::new();
+
         // The grant has set the deadline to four fifths of the lease, so a quarter of the rest is a
         // fifth of the lease.
         let mut every = (lease.left() / 4).max(RENEW_PAUSE);
         let mut next = Instant::now() + random::jittered(every, lease::JITTER);
+
         loop {
             tokio::select! {
                 () = ending.cancelled() => return RenewalEnd::Ending,
@@ -271,7 +294,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     return RenewalEnd::Lost;
                 }
                 () = sleep_until(next), if under_way.len() < RENEWALS_UNDER_WAY => {
-                    let handled = ours.handled();
+                    let handled = event_handler.handled();
                     under_way.push(Box::pin(async move {
                         let sent = clock::boottime();
                         (sent, ask.ask_once(DirectoryRequest::Renew { epoch, handled }).await)
@@ -281,8 +304,8 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                 Some((sent, answer)) = under_way.next() => match answer {
                     Ok(Answer::Renewed { lease_ms, release, revision }) => {
                         let length = Duration::from_millis(lease_ms.into());
-                        // What is no longer this gateway's stops before the rest may go on.
-                        ours.asked(epoch, revision, &release);
+                        // Released connections stop before the lease lets the others go on.
+                        event_handler.asked(epoch, revision, &release);
                         self.extend(sent + lease::serve(length));
                         self.obstacles.note(None);
                         (self.on_renewal)(true);
@@ -292,7 +315,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     Ok(other) => tracing::error!(?other, "an answer to another question"),
                     Err(failure) => {
                         tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "a renewal failed; repeating it soon");
-                        note(&self.no_quorum, &failure);
+                        note_no_quorum(&self.no_quorum, &failure);
                         self.obstacles.note(Some(Obstacle::Failed(failure)));
                         (self.on_renewal)(false);
                         next = next.min(Instant::now() + random::jittered(RENEW_PAUSE, 0.5));
@@ -312,7 +335,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
     }
 }
 
-fn note(no_quorum: &Mutex<Option<Instant>>, failure: &Failure) {
+fn note_no_quorum(no_quorum: &Mutex<Option<Instant>>, failure: &Failure) {
     if *failure == Failure::NoQuorum {
         *no_quorum
             .lock()
@@ -323,7 +346,8 @@ fn note(no_quorum: &Mutex<Option<Instant>>, failure: &Failure) {
 /// Reports when the gateway's own deadline has passed, and when the lease is held again.
 fn report_change(lease: &Lease, metrics: &GatewayMetrics) {
     metrics.lease_remaining(lease.left());
-    match lease.turn() {
+
+    match lease.take_change() {
         Some(LeaseChange::Fenced) => {
             metrics.self_fenced();
             tracing::warn!(
@@ -345,7 +369,7 @@ fn report_change(lease: &Lease, metrics: &GatewayMetrics) {
 
 /// Checks the gateway's own deadline regularly.
 async fn watch_deadline(lease: Arc<Lease>, metrics: GatewayMetrics) -> std::convert::Infallible {
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -363,8 +387,9 @@ async fn close_after_grace(
 ) -> std::convert::Infallible {
     let mut lost_since: Option<Instant> = None;
     let mut is_reported = false;
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         if lease.is_held() {
@@ -377,7 +402,7 @@ async fn close_after_grace(
         let said = *no_quorum
             .lock()
             .expect("no code panics while holding this lock");
-        let has_no_quorum = said.is_some_and(|said| said.elapsed() < NO_QUORUM_COUNTS);
+        let has_no_quorum = said.is_some_and(|said| said.elapsed() < NO_QUORUM_VALID_FOR);
         if since.elapsed() < grace || has_no_quorum {
             continue;
         }
@@ -391,12 +416,3 @@ async fn close_after_grace(
         table.close_all(|| CloseCode::LeaseLost.into());
     }
 }
-
-pub(super) mod asking;
-pub(super) mod directory_events;
-pub(super) mod obstacles;
-pub(super) mod registrar;
-pub(super) mod requests;
-pub(super) mod subscription;
-#[cfg(test)]
-mod tests;

@@ -16,6 +16,11 @@
 //! in the watch the registrar repeats the registration, which changes nothing and gets the present
 //! state. A registration that has waited long displaces nobody, see [`takeovers`].
 
+mod takeovers;
+#[cfg(test)]
+mod tests;
+mod topics;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +39,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::asking::DirectoryClient;
+use super::directory_client::DirectoryClient;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::ConnectionGrant;
@@ -43,10 +48,13 @@ use crate::session::subscription::UnconfirmedSubscription;
 use crate::settings::RegistrarLimits;
 use crate::table::ConnectionTable;
 use takeovers::Takeovers;
-use topics::TopicJoins;
+use topics::{TopicJoins, TopicOps};
 
-/// First and longest pause before batches are sent again. An election takes a few of the longest.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+/// First pause before batches are sent again.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// Longest such pause. An election takes a few of these.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Bytes that are counted for each operation besides its texts.
 const OP_BYTES: usize = 32;
@@ -68,7 +76,7 @@ pub(crate) enum RegistrarCommand {
     Unregister(Arc<Handle>, Reason, oneshot::Sender<()>),
     /// Unregisters a connection whose registered alias stands for it from now on. The connection
     /// keeps its serial and its topics. `done` ends when the directory has removed it.
-    Succeed {
+    ReplaceByAlias {
         former: Arc<Handle>,
         alias: Arc<Handle>,
         done: oneshot::Sender<()>,
@@ -76,7 +84,7 @@ pub(crate) enum RegistrarCommand {
     /// Unregisters a connection that the directory has and this gateway does not have.
     Forget(ConnectionId),
     /// Repeats the registrations that wait for ownership: the watch may have missed a grant.
-    AskAgain,
+    RepeatPending,
     /// Reports when no operation waits and no batch is in flight.
     WhenIdle(oneshot::Sender<()>),
 }
@@ -182,11 +190,13 @@ impl<A: DirectoryClient> Registrar<A> {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         self.session_changed();
         let table = Arc::clone(&self.table);
+
         loop {
             self.give_up_late();
             self.send_what_is_due().await;
             self.probe();
-            self.tell_idle();
+            self.notify_idle();
+
             let wake_at = self.wake_at();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -215,13 +225,13 @@ impl<A: DirectoryClient> Registrar<A> {
             RegistrarCommand::Unregister(handle, reason, done) => {
                 self.unregister(&handle, reason, done)
             }
-            RegistrarCommand::Succeed {
+            RegistrarCommand::ReplaceByAlias {
                 former,
                 alias,
                 done,
-            } => self.succeed(&former, alias, done),
+            } => self.replace_by_alias(&former, alias, done),
             RegistrarCommand::Forget(id) => self.forget_one(id),
-            RegistrarCommand::AskAgain => {
+            RegistrarCommand::RepeatPending => {
                 self.again = self
                     .table
                     .all()
@@ -229,8 +239,9 @@ impl<A: DirectoryClient> Registrar<A> {
                     .filter(|handle| handle.is_pending())
                     .collect();
             }
-            RegistrarCommand::WhenIdle(tell) => self.idle.push(tell),
+            RegistrarCommand::WhenIdle(waiter) => self.idle.push(waiter),
         }
+
         self.note_wait();
     }
 
@@ -248,6 +259,7 @@ impl<A: DirectoryClient> Registrar<A> {
             handle.close(CloseCode::Overloaded);
             return;
         }
+
         self.last_serial += 1;
         handle.assign_serial(self.last_serial);
         if !self.table.enter(Arc::clone(&handle)) {
@@ -290,16 +302,15 @@ impl<A: DirectoryClient> Registrar<A> {
         self.takeovers.is_probing = true;
         let ask = self.ask.clone();
         self.asked.push(Box::pin(async move {
-            (
-                PROBE,
-                ask.ask_once(DirectoryRequest::Find(Vec::new())).await,
-            )
+            let answer = ask.ask_once(DirectoryRequest::Find(Vec::new())).await;
+            (PROBE, answer)
         }));
     }
 
     fn unregister(&mut self, handle: &Arc<Handle>, reason: Reason, done: oneshot::Sender<()>) {
         self.table.leave_topics(handle.serial());
         self.take_emptied();
+
         let was_there = self.table.leave(handle);
         let was_sent = self.take_unsent(handle.serial()).is_none();
         if was_there && was_sent && self.epoch.is_some() {
@@ -311,11 +322,12 @@ impl<A: DirectoryClient> Registrar<A> {
         }
     }
 
-    fn succeed(&mut self, former: &Handle, alias: Arc<Handle>, done: oneshot::Sender<()>) {
+    fn replace_by_alias(&mut self, former: &Handle, alias: Arc<Handle>, done: oneshot::Sender<()>) {
         let serial = former.serial();
         if self.table.get(serial).is_none() {
             return;
         }
+
         self.table.set_successor(serial, alias);
         let Some(epoch) = self.epoch else { return };
         match self.take_unsent(serial) {
@@ -346,12 +358,14 @@ impl<A: DirectoryClient> Registrar<A> {
         if self.again_at.is_some() {
             return self.again_at;
         }
+
         let has_room = self.epoch.is_some() && self.under_way.len() < self.limits.batches_in_flight;
         let batch_at = self.waiting_since.filter(|_| has_room && self.queued() > 0);
         let late_at = self
             .joins
             .oldest()
             .map(|since| since + self.limits.register_wait);
+
         batch_at
             .map(|since| since + self.limits.batch_wait)
             .into_iter()
@@ -372,6 +386,7 @@ impl<A: DirectoryClient> Registrar<A> {
             if self.queued() == 0 || !is_due || !has_room {
                 return;
             }
+
             let sent = self.gather(epoch);
             self.waiting_since = (self.queued() > 0).then(Instant::now);
             let batch = sent.batch.clone();
@@ -381,19 +396,25 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn gather(&mut self, epoch: Epoch) -> SentBatch {
-        let (mut handles, mut waiters) = (Vec::new(), Vec::new());
         self.last_seq += 1;
+
         // Topics come first: a client has them when it learns of its registration, in a new session
         // too.
-        let (mut ops, topics, mut bytes) = self.due_joins(
+        let TopicOps {
+            mut ops,
+            topics,
+            mut bytes,
+        } = self.due_joins(
             self.last_seq,
             self.limits.batch_ops_max / 2,
             self.limits.batch_bytes_max,
         );
         let topic_ops = ops.len();
         let ops_max = self.limits.batch_ops_max - topics;
+
         // Unregistrations come last. If both kinds wait, each gets half, so neither waits for ever.
         let room_for_registers = ops_max - self.unregisters.len().min(ops_max / 2);
+        let mut handles = Vec::new();
         while handles.len() < room_for_registers
             && bytes < self.limits.batch_bytes_max
             && self.joins.queued() == 0
@@ -402,6 +423,7 @@ impl<A: DirectoryClient> Registrar<A> {
             let Some(handle) = next.or_else(|| self.again.pop_front()) else {
                 break;
             };
+
             bytes += OP_BYTES + handle.register_bytes();
             let meta = self.table.meta(&handle);
             ops.push(Op::Register(Register {
@@ -410,18 +432,21 @@ impl<A: DirectoryClient> Registrar<A> {
             }));
             handles.push(handle);
         }
-        while ops.len() - topic_ops < ops_max {
-            let Some(Unregistration {
+
+        let mut waiters = Vec::new();
+        while ops.len() - topic_ops < ops_max
+            && let Some(Unregistration {
                 serial,
                 reason,
                 done,
             }) = self.unregisters.pop_front()
-            else {
-                break;
-            };
+        {
             ops.push(Op::Unregister { serial, reason });
-            waiters.extend(done);
+            if let Some(done) = done {
+                waiters.push(done);
+            }
         }
+
         SentBatch {
             batch: Batch {
                 epoch,
@@ -454,6 +479,7 @@ impl<A: DirectoryClient> Registrar<A> {
             return;
         }
         self.again_at = None;
+
         let open: Vec<Batch> = self
             .under_way
             .iter()
@@ -514,19 +540,21 @@ impl<A: DirectoryClient> Registrar<A> {
         else {
             return;
         };
+
         for (op, outcome) in batch.ops.iter().zip(done.ops.iter()).take(topic_ops) {
             self.conclude_topics(seq, op, outcome, done.revision);
         }
+
         for (handle, outcome) in handles.iter().zip(done.ops.iter().skip(topic_ops)) {
             let close_reason = match outcome {
                 // The connection has left or is about to, and will be unregistered.
                 _ if handle.is_ending() => continue,
                 OpOutcome::Registered { granted, .. } => {
-                    let bound = ConnectionGrant {
+                    let grant = ConnectionGrant {
                         epoch: batch.epoch,
                         granted: *granted,
                     };
-                    handle.set_granted(bound, done.revision);
+                    handle.set_granted(grant, done.revision);
                     continue;
                 }
                 OpOutcome::Pending => {
@@ -541,10 +569,12 @@ impl<A: DirectoryClient> Registrar<A> {
                 OpOutcome::Refused(refused) => refusal(handle, refused),
                 other => unexpected_outcome(handle, other),
             };
+
             // Closed first: a connection that is not in the table has stopped, or is about to.
             handle.close(close_reason);
             self.table.leave(handle);
         }
+
         for waiter in waiters {
             let _ = waiter.send(());
         }
@@ -554,10 +584,10 @@ impl<A: DirectoryClient> Registrar<A> {
     fn resend_later(&mut self) {
         self.asked.clear();
         self.takeovers.is_probing = false;
-        let pause = PAUSE
-            .0
+
+        let pause = PAUSE_MIN
             .saturating_mul(1 << self.failures.min(10))
-            .min(PAUSE.1);
+            .min(PAUSE_MAX);
         self.failures += 1;
         self.again_at = Some(Instant::now() + random::jittered(pause, 0.5));
     }
@@ -569,6 +599,7 @@ impl<A: DirectoryClient> Registrar<A> {
             why,
             "the directory refuses a batch; its registrations are given up"
         );
+
         if let Some(position) = self.under_way.iter().position(|sent| sent.seq() == seq) {
             if let Some(refused) = self.under_way.remove(position) {
                 for handle in &refused.handles {
@@ -579,12 +610,14 @@ impl<A: DirectoryClient> Registrar<A> {
                     self.give_up_topics(seq, op, &SubscriptionError::overloaded());
                 }
             }
+
             for sent in self.under_way.range_mut(position..) {
                 sent.batch.seq = Some(sent.seq() - 1);
             }
             self.joins.move_up(seq);
             self.last_seq -= 1;
         }
+
         self.resend_later();
     }
 
@@ -617,12 +650,15 @@ impl<A: DirectoryClient> Registrar<A> {
         if session == self.epoch {
             return;
         }
+
         self.forget();
         let Some(epoch) = session else { return };
+
         self.epoch = Some(epoch);
         self.table.add_epoch(epoch);
         self.join_all();
         self.note_wait();
+
         self.registers = self
             .table
             .all()
@@ -638,6 +674,7 @@ impl<A: DirectoryClient> Registrar<A> {
         {
             grant_unlisted(&handle, epoch);
         }
+
         if !self.registers.is_empty() {
             tracing::info!(
                 epoch,
@@ -648,12 +685,12 @@ impl<A: DirectoryClient> Registrar<A> {
         }
     }
 
-    fn tell_idle(&mut self) {
+    fn notify_idle(&mut self) {
         let is_done =
             self.queued() == 0 && self.takeovers.held.is_empty() && self.under_way.is_empty();
         if self.epoch.is_none() || is_done {
-            for tell in self.idle.drain(..) {
-                let _ = tell.send(());
+            for waiter in self.idle.drain(..) {
+                let _ = waiter.send(());
             }
         }
     }
@@ -673,7 +710,7 @@ fn grant_unlisted(handle: &Handle, epoch: Epoch) {
 /// Close reason for a client whose registration is refused.
 fn refusal(handle: &Handle, refused: &OpRefused) -> CloseReason {
     match refused {
-        OpRefused::ConnectionLimit { max } => CloseReason::crowded("user", *max),
+        OpRefused::ConnectionLimit { max } => CloseReason::connection_limit("user", *max),
         OpRefused::Invalid(_) => CloseCode::BadProtocol.into(),
         // A live connection of another device is not one that this client has lost.
         OpRefused::Conflict { owner } => CloseReason::refused(
@@ -701,8 +738,3 @@ fn unexpected_outcome(handle: &Handle, outcome: &dyn std::fmt::Debug) -> CloseRe
     );
     CloseCode::Overloaded.into()
 }
-
-mod takeovers;
-#[cfg(test)]
-mod tests;
-mod topics;

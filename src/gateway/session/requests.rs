@@ -24,13 +24,13 @@ pub(crate) async fn confirmed(
     let revision = commit
         .await
         .unwrap_or_else(|_| Err(SubscriptionError::no_leader()))?;
-    Confirmation {
+
+    let confirmation = Confirmation {
         revision,
         users: &[],
         topics,
-    }
-    .until_reachable(view, VIEW_AGE_MAX)
-    .await;
+    };
+    confirmation.until_reachable(view, VIEW_AGE_MAX).await;
     Ok(revision)
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct UnconfirmedSubscription {
     pub(crate) added: Vec<Arc<str>>,
     /// Request that has begun the streams of stored topics.
     pub(crate) streams: Option<Request>,
-    asker: Requester,
+    requester: Requester,
     on_success: Option<OnSuccess>,
 }
 
@@ -55,7 +55,7 @@ impl UnconfirmedSubscription {
         table: &ConnectionTable,
         handle: Arc<Handle>,
         topics: Vec<Arc<str>>,
-        asker: Requester,
+        requester: Requester,
     ) -> Result<Self, SubscriptionError> {
         let max = handle.subscriptions_max();
         match table
@@ -67,10 +67,12 @@ impl UnconfirmedSubscription {
                 topics,
                 added,
                 streams: None,
-                asker,
+                requester,
                 on_success: None,
             }),
-            Err(TooManySubscriptions) => Err(SubscriptionError::too_many(&handle)),
+            Err(TooManySubscriptions) => Err(SubscriptionError::too_many(
+                handle.note_subscription_limit(),
+            )),
         }
     }
 
@@ -92,29 +94,31 @@ impl UnconfirmedSubscription {
         handle: &Arc<Handle>,
         topics: Vec<Arc<str>>,
     ) -> Option<Self> {
-        Self::enter(table, Arc::clone(handle), topics, Requester::First)
-            .map_err(|why| refuse_first(handle, why))
-            .ok()
+        match Self::enter(table, Arc::clone(handle), topics, Requester::First) {
+            Ok(subscription) => Some(subscription),
+            Err(why) => {
+                refuse_first(handle, why);
+                None
+            }
+        }
     }
 
     /// Subscribes a connection for a service. The receiver yields the result.
-    pub(crate) fn asked(
+    pub(crate) fn with_receiver(
         table: &ConnectionTable,
         handle: Arc<Handle>,
         topics: Vec<Arc<str>>,
     ) -> Result<(Self, oneshot::Receiver<Result<Revision, SubscriptionError>>), SubscriptionError>
     {
-        let (tell, told) = oneshot::channel();
-        Ok((
-            Self::enter(table, handle, topics, Requester::Service(tell))?,
-            told,
-        ))
+        let (result, commit) = oneshot::channel();
+        let subscription = Self::enter(table, handle, topics, Requester::Service(result))?;
+        Ok((subscription, commit))
     }
 
     /// Sends the result to the client or service that made the request.
     pub(crate) fn answer(self, result: Result<Revision, SubscriptionError>) {
         let on_success = self.on_success.filter(|_| result.is_ok());
-        match (self.asker, result) {
+        match (self.requester, result) {
             (Requester::Client(re), Err(why)) => self.handle.reply(Reply::Refusal(re, why)),
             (Requester::First, Err(why)) => refuse_first(&self.handle, why),
             (Requester::First, Ok(_)) => {}
@@ -126,8 +130,9 @@ impl UnconfirmedSubscription {
                 ));
             }
             // The service may have stopped waiting.
-            (Requester::Service(tell), result) => drop(tell.send(result)),
+            (Requester::Service(sender), result) => drop(sender.send(result)),
         }
+
         self.handle.confirm_streams(self.streams);
         if let Some(OnSuccess(call)) = on_success {
             call(&self.handle, &self.topics);

@@ -84,13 +84,14 @@ fn start_late(answers: impl IntoIterator<Item = Result<Answer, Failure>>, late: 
         state: Arc::new(Mutex::new(state)),
         late,
     };
-    let (lease, table) = (Arc::<Lease>::default(), Arc::<ConnectionTable>::default());
+    let lease = Arc::<Lease>::default();
+    let table = Arc::<ConnectionTable>::default();
     let (session, session_out) = watch::channel(None);
     let (fenced, fenced_out) = watch::channel(0);
     let keeper = SessionKeeper {
         ask: script.clone(),
         lease: Arc::clone(&lease),
-        ours: Arc::new(DirectoryEventHandler::new(
+        event_handler: Arc::new(DirectoryEventHandler::new(
             Arc::clone(&table),
             Arc::clone(&lease),
             mpsc::channel(1).0,
@@ -290,7 +291,7 @@ async fn the_deadline_counts_from_the_sending_of_the_renewal_however_late_its_an
 
 /// Enters a client with an open socket.
 fn client(bench: &Bench, epoch: Epoch) -> Arc<Handle> {
-    let common = ConnectionContext::new(
+    let connection_context = ConnectionContext::new(
         &Settings::default(),
         &bench.lease,
         GatewayMetrics::new("test"),
@@ -302,7 +303,7 @@ fn client(bench: &Bench, epoch: Epoch) -> Arc<Handle> {
         meta: None,
         connected_at_ms: 0,
     };
-    let handle = Arc::new(Handle::new(who, Arc::new(common), 0));
+    let handle = Arc::new(Handle::new(who, Arc::new(connection_context), 0));
     handle.assign_serial(1);
     handle.set_registering(epoch);
     assert!(bench.table.enter(Arc::clone(&handle)));

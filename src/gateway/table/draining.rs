@@ -43,11 +43,14 @@ struct State {
     clients: HashMap<Serial, DrainingClient, Hashing>,
     /// Serials in the order in which the clients were told.
     order: VecDeque<Serial>,
-    groups: HashMap<Key, Group, Hashing>,
+    groups: HashMap<GroupKey, Group, Hashing>,
 }
 
-/// User and device.
-type Key = (Arc<str>, Arc<str>);
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct GroupKey {
+    user: Arc<str>,
+    device: Arc<str>,
+}
 
 /// Client that was told to leave.
 #[derive(Debug)]
@@ -100,15 +103,16 @@ impl DrainingClients {
     }
 
     /// Adds a client that is about to be told to leave, and to reconnect elsewhere at `returns_at`.
-    pub(crate) fn told(&self, handle: &Arc<Handle>, returns_at: Instant) {
+    pub(crate) fn add(&self, handle: &Arc<Handle>, returns_at: Instant) {
         let serial = handle.serial();
         let mut state = self.state();
-        let departure = DrainingClient {
+        let client = DrainingClient {
             handle: Arc::clone(handle),
             returns_at,
             over_at: None,
         };
-        state.clients.insert(serial, departure);
+
+        state.clients.insert(serial, client);
         state.order.push_back(serial);
         state
             .groups
@@ -116,13 +120,14 @@ impl DrainingClients {
             .or_default()
             .clients
             .push(serial);
-        self.count(&state);
+        self.update_group_count(&state);
     }
 
     /// Removes a client that was not told after all.
-    pub(crate) fn untold(&self, handle: &Handle) {
+    pub(crate) fn remove(&self, handle: &Handle) {
         let mut state = self.state();
         state.clients.remove(&handle.serial());
+
         if let Entry::Occupied(mut group) = state.groups.entry(key(handle)) {
             group
                 .get_mut()
@@ -132,7 +137,7 @@ impl DrainingClients {
                 group.remove();
             }
         }
-        self.count(&state);
+        self.update_group_count(&state);
     }
 
     /// Records a connection that was opened elsewhere. Returns the clients that have arrived, whose
@@ -141,37 +146,45 @@ impl DrainingClients {
         if self.groups.load(Ordering::SeqCst) == 0 {
             return Vec::new();
         }
+
         let now = Instant::now();
         let mut state = self.state();
         let State {
             clients, groups, ..
         } = &mut *state;
-        let Entry::Occupied(mut group) = groups.entry((Arc::clone(user), Arc::clone(device)))
-        else {
+
+        let key = GroupKey {
+            user: Arc::clone(user),
+            device: Arc::clone(device),
+        };
+        let Entry::Occupied(mut group) = groups.entry(key) else {
             return Vec::new();
         };
         group.get_mut().arrived += 1;
         if group.get().arrived < group.get().clients.len() {
             return Vec::new();
         }
+
         let mut arrived = Vec::new();
         for serial in group.remove().clients {
-            let Some(departure) = clients.get_mut(&serial) else {
+            let Some(client) = clients.get_mut(&serial) else {
                 continue;
             };
-            arrived.push(Arc::clone(&departure.handle));
-            if !departure.handle.awaits_hand_over() {
+            arrived.push(Arc::clone(&client.handle));
+
+            if !client.handle.awaits_hand_over() {
                 // A connection that opens before `returns_at` may belong to another client with
                 // this user and device.
-                let is_early = now < departure.returns_at;
-                departure.over_at = Some(if is_early {
-                    departure.returns_at + RECONNECT_TIME
+                let is_early = now < client.returns_at;
+                client.over_at = Some(if is_early {
+                    client.returns_at + RECONNECT_TIME
                 } else {
                     now
                 });
             }
         }
-        self.count(&state);
+
+        self.update_group_count(&state);
         arrived
     }
 
@@ -186,13 +199,14 @@ impl DrainingClients {
     pub(super) fn expire(&self) {
         let now = Instant::now();
         let mut state = self.state();
+
         while let Some(serial) = state.order.front() {
             match state.clients.get(serial) {
-                Some(departure) if !departure.is_over(now) => break,
+                Some(client) if !client.is_over(now) => break,
                 _ => state.forget_first(),
             }
         }
-        self.count(&state);
+        self.update_group_count(&state);
     }
 
     /// Removes all clients, because no other gateway can take them. Returns those whose sockets may
@@ -200,13 +214,10 @@ impl DrainingClients {
     pub(crate) fn give_up(&self) -> Vec<Arc<Handle>> {
         let State { clients, .. } = std::mem::take(&mut *self.state());
         self.groups.store(0, Ordering::SeqCst);
-        clients
-            .into_values()
-            .map(|departure| departure.handle)
-            .collect()
+        clients.into_values().map(|client| client.handle).collect()
     }
 
-    fn count(&self, state: &State) {
+    fn update_group_count(&self, state: &State) {
         self.groups.store(state.groups.len(), Ordering::SeqCst);
     }
 
@@ -219,14 +230,15 @@ impl DrainingClients {
 
 impl State {
     fn forget_first(&mut self) {
-        let Some(departure) = self
+        let Some(client) = self
             .order
             .pop_front()
             .and_then(|serial| self.clients.remove(&serial))
         else {
             return;
         };
-        if let Entry::Occupied(group) = self.groups.entry(key(&departure.handle))
+
+        if let Entry::Occupied(group) = self.groups.entry(key(&client.handle))
             && !group
                 .get()
                 .clients
@@ -238,9 +250,9 @@ impl State {
     }
 }
 
-fn key(handle: &Handle) -> Key {
-    (
-        Arc::clone(&handle.client.user),
-        Arc::clone(&handle.client.device),
-    )
+fn key(handle: &Handle) -> GroupKey {
+    GroupKey {
+        user: Arc::clone(&handle.client.user),
+        device: Arc::clone(&handle.client.device),
+    }
 }

@@ -55,6 +55,7 @@ impl ConnectionTable {
             self.aliases.pin().insert(handle.serial());
         }
         self.handles.pin().insert(handle.serial(), handle);
+
         // Checked after the insertion. A drain sets its flag before it lists the connections, so
         // one of the two sees the other.
         !self.draining.is_draining()
@@ -65,6 +66,7 @@ impl ConnectionTable {
         let handles = self.handles.pin();
         let removed = handles.remove_if(&handle.serial(), |_, held| Arc::ptr_eq(held, handle));
         let was_there = matches!(removed, Ok(Some(_)));
+
         if was_there {
             self.profiles.pin().remove(&handle.serial());
             self.aliases.pin().remove(&handle.serial());
@@ -92,7 +94,7 @@ impl ConnectionTable {
 
     pub(super) fn set_successor(&self, serial: Serial, alias: Arc<Handle>) {
         self.successors.pin().insert(serial, alias);
-        self.subscriptions.renamed(serial);
+        self.subscriptions.bump_versions(serial);
     }
 
     /// Records a new session of this process.
@@ -119,17 +121,21 @@ impl ConnectionTable {
             change(&mut profile);
             profile
         };
-        let (before, profiles) = (self.profile(serial), self.profiles.pin());
+
+        let before = self.profile(serial);
+        let profiles = self.profiles.pin();
         if changed(&before) == before {
             return;
         }
+
         profiles.update_or_insert_with(serial, changed, || changed(&Profile::default()));
         // Checked after the insertion. `leave` removes the connection first and its profile second,
         // so no profile is left over.
         if !self.handles.pin().contains_key(&serial) {
             profiles.remove(&serial);
         }
-        self.subscriptions.renamed(serial);
+
+        self.subscriptions.bump_versions(serial);
     }
 
     pub(super) fn profile(&self, serial: Serial) -> Profile {
@@ -185,6 +191,7 @@ impl ConnectionTable {
             }
             self.subscriptions.leave(serial);
         }
+
         self.late_broadcasts.expire(now_ms);
         self.draining.expire();
     }
@@ -196,10 +203,12 @@ impl ConnectionTable {
             .iter()
             .filter(|(_, handle)| scope::app_of(&handle.client.user) == app);
         let mut serials: Vec<Serial> = of_app.map(|(serial, _)| *serial).collect();
+
         let aliases = self.aliases.pin();
         if !aliases.is_empty() {
             serials.retain(|serial| !aliases.contains(serial));
         }
+
         serials.sort_unstable();
         serials
     }

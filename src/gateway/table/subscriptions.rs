@@ -81,9 +81,11 @@ impl Subscriptions {
             .by_connection
             .get(&serial)
             .map_or(&[][..], Vec::as_slice);
-        let (mut added, mut met): (Vec<Arc<str>>, HashSet<_, Hashing>) = Default::default();
+
+        let mut added = Vec::new();
+        let mut seen = HashSet::<_, Hashing>::default();
         for topic in topics.iter().filter(|topic| !state.has(serial, topic)) {
-            if met.insert(topic) {
+            if seen.insert(topic) {
                 // All subscribers share one copy of the name.
                 let known = state.by_topic.get_key_value(topic).map(|(known, _)| known);
                 added.push(Arc::clone(known.unwrap_or(topic)));
@@ -92,6 +94,7 @@ impl Subscriptions {
         if held.len() + added.len() > max {
             return Err(TooManySubscriptions);
         }
+
         for topic in &added {
             state.version += 1;
             let version = state.version;
@@ -100,6 +103,7 @@ impl Subscriptions {
             topic.version = version;
         }
         state.count += added.len();
+
         if !added.is_empty() {
             let of_connection = state.by_connection.entry(serial).or_default();
             if of_connection.capacity() < of_connection.len() + added.len() {
@@ -107,7 +111,10 @@ impl Subscriptions {
             }
             of_connection.extend(added.iter().cloned());
             drop(state);
-            added.iter().for_each(|topic| self.changed.wake(topic));
+
+            for topic in &added {
+                self.changed.wake(topic);
+            }
         }
         Ok(added)
     }
@@ -118,18 +125,23 @@ impl Subscriptions {
         let Some(held) = state.by_connection.get_mut(&serial) else {
             return;
         };
-        let (mut gone, topics) = (Vec::new(), std::collections::BTreeSet::from_iter(topics));
+
+        let mut gone = Vec::new();
+        let topics = std::collections::BTreeSet::from_iter(topics);
         held.retain(|topic| {
             let ends = topics.contains(topic);
-            gone.extend(ends.then(|| Arc::clone(topic)));
+            if ends {
+                gone.push(Arc::clone(topic));
+            }
             !ends
         });
         if held.is_empty() {
             state.by_connection.remove(&serial);
         }
+
         let emptied = state.remove(serial, &gone);
         drop(state);
-        self.tell(&gone, emptied);
+        self.notify_left(&gone, emptied);
     }
 
     /// Keeps the subscriptions of a client that is detached now.
@@ -142,6 +154,7 @@ impl Subscriptions {
             count,
             ..
         } = &mut *state;
+
         for name in by_connection.get(&serial).into_iter().flatten() {
             let Some(topic) = by_topic.get_mut(name) else {
                 continue;
@@ -162,9 +175,10 @@ impl Subscriptions {
         let Some(held) = state.by_connection.remove(&serial) else {
             return;
         };
+
         let emptied = state.remove(serial, &held);
         drop(state);
-        self.tell(&held, emptied);
+        self.notify_left(&held, emptied);
     }
 
     /// Adds a client to the topic of a membership. The registrar still has to join it.
@@ -182,6 +196,7 @@ impl Subscriptions {
         let Some(clients) = state.memberships.get_mut(&membership) else {
             return;
         };
+
         *clients -= 1;
         if *clients == 0 {
             state.memberships.remove(&membership);
@@ -252,7 +267,7 @@ impl Subscriptions {
     }
 
     /// Gives new versions to the topics of a connection whose id or metadata has changed.
-    pub(crate) fn renamed(&self, serial: Serial) {
+    pub(crate) fn bump_versions(&self, serial: Serial) {
         let mut state = self.state();
         let State {
             by_topic,
@@ -263,6 +278,7 @@ impl Subscriptions {
         let Some(held) = by_connection.get(&serial) else {
             return;
         };
+
         for name in held {
             if let Some(topic) = by_topic.get_mut(name) {
                 *version += 1;
@@ -290,7 +306,7 @@ impl Subscriptions {
     }
 
     /// Number of topics, and of subscriptions to them.
-    pub(crate) fn figures(&self) -> (usize, usize) {
+    pub(crate) fn totals(&self) -> (usize, usize) {
         let state = self.state();
         (state.by_topic.len(), state.count)
     }
@@ -301,8 +317,10 @@ impl Subscriptions {
         self.state().emptied.drain().collect()
     }
 
-    fn tell(&self, left: &[Arc<str>], emptied: bool) {
-        left.iter().for_each(|topic| self.changed.wake(topic));
+    fn notify_left(&self, left: &[Arc<str>], emptied: bool) {
+        for topic in left {
+            self.changed.wake(topic);
+        }
         if emptied {
             self.left.notify_one();
         }
@@ -329,6 +347,7 @@ impl State {
             let Some(held) = self.by_topic.get_mut(topic) else {
                 continue;
             };
+
             if held.subscribers.remove(serial) {
                 self.version += 1;
                 held.version = self.version;
@@ -336,6 +355,7 @@ impl State {
             } else {
                 held.detached.remove(serial);
             }
+
             if held.subscribers.len() == 0 && held.detached.len() == 0 {
                 self.by_topic.remove(topic);
                 self.emptied.insert(Arc::clone(topic));
@@ -367,8 +387,13 @@ impl Subscribers {
         }
     }
 
+    /// All serials, ascending.
+    pub(crate) fn iter(&self) -> Box<dyn Iterator<Item = Serial> + Send + '_> {
+        self.iter_from(0)
+    }
+
     /// Serials from `from` on, ascending.
-    pub(crate) fn from(&self, from: Serial) -> Box<dyn Iterator<Item = Serial> + Send + '_> {
+    pub(crate) fn iter_from(&self, from: Serial) -> Box<dyn Iterator<Item = Serial> + Send + '_> {
         match self {
             Self::Few(few) => Box::new(
                 few[few.partition_point(|serial| *serial < from)..]
@@ -396,17 +421,22 @@ impl Subscribers {
                     *self = Self::Many(few.iter().copied().collect());
                 }
             }
-            Self::Many(many) => drop(many.insert(serial)),
+            Self::Many(many) => {
+                many.insert(serial);
+            }
         }
     }
 
     /// Removes a serial. Returns whether it was there.
     fn remove(&mut self, serial: Serial) -> bool {
         match self {
-            Self::Few(few) => few
-                .binary_search(&serial)
-                .map(|place| few.remove(place))
-                .is_ok(),
+            Self::Few(few) => {
+                let Ok(place) = few.binary_search(&serial) else {
+                    return false;
+                };
+                few.remove(place);
+                true
+            }
             Self::Many(many) => {
                 let was_there = many.remove(&serial).is_some();
                 // Half of the limit, so that one subscriber who comes and goes does not rebuild the
@@ -449,9 +479,9 @@ mod tests {
         assert_eq!(all.subscribe(7, &topics(&["c"]), 3), Ok(Vec::new()));
         assert!(all.emptied().is_empty());
         all.unsubscribe(7, &topics(&["a", "x"]));
-        assert_eq!((all.emptied(), all.figures()), (topics(&["a"]), (2, 2)));
+        assert_eq!((all.emptied(), all.totals()), (topics(&["a"]), (2, 2)));
         all.leave(7);
-        assert_eq!((all.emptied().len(), all.figures()), (2, (0, 0)));
+        assert_eq!((all.emptied().len(), all.totals()), (2, (0, 0)));
         assert!(
             all.state().by_connection.is_empty(),
             "a connection without topics has no entry"
@@ -466,13 +496,13 @@ mod tests {
         let version = all.version("a");
         all.depart(7);
         assert_eq!(
-            (all.count("a"), all.count("b"), all.figures()),
+            (all.count("a"), all.count("b"), all.totals()),
             (1, 0, (2, 1))
         );
         assert!(all.is_wanted("b") && all.emptied().is_empty() && all.version("a") > version);
         let (there, detached) = all.of_and_detached("a");
         assert_eq!(
-            [there, detached].map(|who| who.from(0).collect::<Vec<_>>()),
+            [there, detached].map(|who| who.iter().collect::<Vec<_>>()),
             [[8], [7]]
         );
         assert_eq!(
@@ -480,17 +510,19 @@ mod tests {
             (vec![("a".into(), 1)], topics(&["a", "b"]))
         );
         all.leave(7);
-        assert_eq!((all.emptied(), all.figures()), (topics(&["b"]), (1, 1)));
+        assert_eq!((all.emptied(), all.totals()), (topics(&["b"]), (1, 1)));
         all.leave(8);
-        assert_eq!(all.figures(), (0, 0));
+        assert_eq!(all.totals(), (0, 0));
     }
 
     #[test]
     fn random_changes_keep_both_maps_equal_to_a_model() {
-        let (all, mut rng) = (Subscriptions::default(), fastrand::Rng::with_seed(7));
+        let all = Subscriptions::default();
+        let mut rng = fastrand::Rng::with_seed(7);
         let mut model: BTreeMap<String, BTreeSet<Serial>> = BTreeMap::new();
         for _ in 0..5000 {
-            let (serial, topic) = (rng.u64(0..60), rng.u8(0..3).to_string());
+            let serial = rng.u64(0..60);
+            let topic = rng.u8(0..3).to_string();
             match rng.u8(0..8) {
                 0 => {
                     all.leave(serial);
@@ -510,11 +542,11 @@ mod tests {
             let expected = model.get(&topic).cloned().unwrap_or_default();
             let subscribers = all.of(&topic);
             assert_eq!(
-                subscribers.from(0).collect::<Vec<_>>(),
+                subscribers.iter().collect::<Vec<_>>(),
                 expected.iter().copied().collect::<Vec<_>>()
             );
             assert_eq!(
-                subscribers.from(30).next(),
+                subscribers.iter_from(30).next(),
                 expected.range(30..).next().copied()
             );
             assert_eq!(

@@ -17,7 +17,7 @@ type SubscribeOutcome =
 struct Bench {
     world: TestDirectory,
     table: Arc<ConnectionTable>,
-    common: Arc<ConnectionContext>,
+    connection_context: Arc<ConnectionContext>,
     commands: mpsc::Sender<RegistrarCommand>,
     session: watch::Sender<Option<Epoch>>,
     lease: Arc<Lease>,
@@ -52,7 +52,7 @@ impl Bench {
             ..Settings::default()
         };
         let lease = Arc::<Lease>::default();
-        let common = Arc::new(ConnectionContext::new(
+        let connection_context = Arc::new(ConnectionContext::new(
             &settings,
             &lease,
             GatewayMetrics::new("test"),
@@ -68,7 +68,7 @@ impl Bench {
         Self {
             world,
             table,
-            common,
+            connection_context,
             commands,
             session,
             lease,
@@ -94,7 +94,7 @@ impl Bench {
             meta: None,
             connected_at_ms: 0,
         };
-        let handle = Arc::new(Handle::new(who, Arc::clone(&self.common), 0));
+        let handle = Arc::new(Handle::new(who, Arc::clone(&self.connection_context), 0));
         self.commands
             .send(RegistrarCommand::Register(Arc::clone(&handle)))
             .await
@@ -105,8 +105,11 @@ impl Bench {
     /// Subscribes a client as a service would. The returned receiver resolves when the directory
     /// has confirmed the subscription, or never will.
     async fn subscribe(&self, handle: &Arc<Handle>, topic: &str) -> Option<SubscribeOutcome> {
-        let entered =
-            UnconfirmedSubscription::asked(&self.table, Arc::clone(handle), vec![topic.into()]);
+        let entered = UnconfirmedSubscription::with_receiver(
+            &self.table,
+            Arc::clone(handle),
+            vec![topic.into()],
+        );
         let (subscribe, told) = entered.ok().filter(|_| handle.serial() > 0)?;
         self.commands
             .send(RegistrarCommand::Subscribe(Box::new(subscribe)))
@@ -215,16 +218,15 @@ async fn come_and_go(seed: u64, policy: Policy) {
     let mut told = Vec::new();
     for step in 0..250 {
         if rng.u8(0..4) == 0 && !open.is_empty() {
-            let (handle, topic) = (
-                &open[rng.usize(0..open.len())],
-                format!("t-{}", rng.u8(0..4)),
-            );
-            match rng.bool() {
-                true => told.extend(bench.subscribe(handle, &topic).await),
-                false => bench
+            let handle = &open[rng.usize(0..open.len())];
+            let topic = format!("t-{}", rng.u8(0..4));
+            if rng.bool() {
+                told.extend(bench.subscribe(handle, &topic).await);
+            } else {
+                bench
                     .table
                     .subscriptions()
-                    .unsubscribe(handle.serial(), &[topic.into()]),
+                    .unsubscribe(handle.serial(), &[topic.into()]);
             }
         }
         match rng.u8(0..25) {
@@ -455,7 +457,8 @@ async fn a_storm_on_one_topic_costs_a_few_operations_and_is_answered_when_it_is_
         open.push(bench.register("a").await);
     }
     bench.idle().await;
-    let (before, mut told) = (bench.world.batches(), Vec::new());
+    let before = bench.world.batches();
+    let mut told = Vec::new();
     for _ in 0..20 {
         for handle in &open {
             told.extend(bench.subscribe(handle, "room").await);

@@ -57,6 +57,15 @@ struct PendingSubscription {
     revision: Revision,
 }
 
+/// Joins and leaves of one batch.
+pub(super) struct TopicOps {
+    pub(super) ops: Vec<Op>,
+    /// Number of their topics.
+    pub(super) topics: usize,
+    /// Length of the names of these topics.
+    pub(super) bytes: usize,
+}
+
 impl TopicJoins {
     /// Number of topics that wait to be joined or left.
     pub(super) fn queued(&self) -> usize {
@@ -102,7 +111,7 @@ impl TopicJoins {
         Some(subscribe)
     }
 
-    fn look_at(&mut self, topic: Arc<str>) {
+    fn mark_due(&mut self, topic: Arc<str>) {
         if self.is_due.insert(Arc::clone(&topic)) {
             self.due.push_back(topic);
         }
@@ -114,6 +123,7 @@ impl TopicJoins {
             let Some(waiting) = self.requests.get_mut(&id) else {
                 continue;
             };
+
             waiting.open -= 1;
             waiting.revision = waiting.revision.max(revision);
             if waiting.open == 0
@@ -137,24 +147,29 @@ impl<A: DirectoryClient> Registrar<A> {
             self.refuse(subscribe, SubscriptionError::overloaded());
             return;
         }
+
         let joins = &mut self.joins;
         let id = joins.last_request + 1;
-        let (mut open, mut revision) = (0, 0);
+        let mut open = 0;
+        let mut revision = 0;
         for topic in &subscribe.topics {
             if let Some(JoinState::At(at)) = joins.sent.get(topic) {
                 revision = revision.max(*at);
                 continue;
             }
+
             open += 1;
             joins.waiters.entry(Arc::clone(topic)).or_default().push(id);
             if !joins.sent.contains_key(topic) {
-                joins.look_at(Arc::clone(topic));
+                joins.mark_due(Arc::clone(topic));
             }
         }
+
         if open == 0 {
             subscribe.answer(Ok(revision.max(joins.revision)));
             return;
         }
+
         joins.last_request = id;
         joins.requests.insert(
             id,
@@ -173,6 +188,7 @@ impl<A: DirectoryClient> Registrar<A> {
         if handle.is_ending() {
             return;
         }
+
         if let Some(subscribe) = UnconfirmedSubscription::first(&self.table, handle, topics) {
             self.subscribed(subscribe);
         }
@@ -181,25 +197,24 @@ impl<A: DirectoryClient> Registrar<A> {
     /// Looks at the topics that have lost their last subscribers.
     pub(super) fn take_emptied(&mut self) {
         for topic in self.table.subscriptions().emptied() {
-            self.joins.look_at(topic);
+            self.joins.mark_due(topic);
         }
     }
 
-    /// Returns the topic operations for the batch `seq`, the number of their topics, and the bytes
-    /// of their names. Takes at most `topics_max` topics, and about `bytes_max` bytes.
-    pub(super) fn due_joins(
-        &mut self,
-        seq: u64,
-        topics_max: usize,
-        bytes_max: usize,
-    ) -> (Vec<Op>, usize, usize) {
-        let (mut join, mut leave) = (Vec::new(), Vec::new());
-        let (mut count, mut bytes) = (0, 0);
+    /// Takes the topic operations for the batch `seq`: at most `topics_max` topics, and about
+    /// `bytes_max` bytes.
+    pub(super) fn due_joins(&mut self, seq: u64, topics_max: usize, bytes_max: usize) -> TopicOps {
+        let mut join = Vec::new();
+        let mut leave = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
+
         while count < topics_max && bytes < bytes_max {
             let Some(topic) = self.joins.due.pop_front() else {
                 break;
             };
             self.joins.is_due.remove(&topic);
+
             let is_sent = self.joins.sent.contains_key(&topic);
             match (self.table.subscriptions().is_wanted(&topic), is_sent) {
                 (true, false) => {
@@ -220,16 +235,22 @@ impl<A: DirectoryClient> Registrar<A> {
                     continue;
                 }
             }
+
             count += 1;
             bytes += topic.len();
         }
+
         let joins = join.chunks(OP_TOPICS_MAX).map(|topics| Op::Join {
             topics: topics.to_vec(),
         });
         let leaves = leave.chunks(OP_TOPICS_MAX).map(|topics| Op::Leave {
             topics: topics.to_vec(),
         });
-        (joins.chain(leaves).collect(), count, bytes)
+        TopicOps {
+            ops: joins.chain(leaves).collect(),
+            topics: count,
+            bytes,
+        }
     }
 
     /// Handles the outcome of a topic operation.
@@ -241,12 +262,14 @@ impl<A: DirectoryClient> Registrar<A> {
         revision: Revision,
     ) {
         self.joins.revision = self.joins.revision.max(revision);
+
         let Op::Join { topics } = op else { return };
         if let OpOutcome::Refused(refused) = outcome {
             tracing::warn!(%refused, topics = topics.len(), "the directory takes no more topics of this gateway");
             self.give_up_topics(seq, op, &SubscriptionError::too_many_topics());
             return;
         }
+
         for topic in topics {
             match self.joins.sent.get_mut(topic) {
                 // The topic was left and joined again since, so a later batch decides.
@@ -267,13 +290,15 @@ impl<A: DirectoryClient> Registrar<A> {
             if self.joins.sent.get(topic) != Some(&JoinState::UnderWay(seq)) {
                 continue;
             }
+
             self.joins.sent.remove(topic);
             for id in self.joins.waiters.get(topic).cloned().unwrap_or_default() {
                 if let Some(subscribe) = self.joins.remove(id) {
                     self.refuse(subscribe, why.clone());
                 }
             }
-            for serial in self.table.subscriptions().of(topic).from(0) {
+
+            for serial in self.table.subscriptions().of(topic).iter() {
                 if let Some(handle) = self.table.get(serial) {
                     handle.close(CloseCode::Overloaded);
                 }
@@ -304,7 +329,7 @@ impl<A: DirectoryClient> Registrar<A> {
         let wanted = self.table.subscriptions().topics();
         let waited_for: Vec<_> = self.joins.waiters.keys().cloned().collect();
         for topic in wanted.into_iter().chain(waited_for) {
-            self.joins.look_at(topic);
+            self.joins.mark_due(topic);
         }
     }
 }
