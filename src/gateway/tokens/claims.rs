@@ -159,6 +159,7 @@ impl Claims {
             let rule = format!("has to be 1 to {USER_BYTES_MAX} bytes without control characters");
             return Err(wrong(user_claim, rule));
         }
+
         let device: Option<String> = self.take("device", "has to be a string")?;
         if device
             .as_deref()
@@ -169,6 +170,7 @@ impl Claims {
                 "has to be at most 128 bytes without control characters",
             ));
         }
+
         let meta: Option<Map<String, Value>> = self.take("meta", "has to be an object")?;
         let meta = meta.map(|meta| Value::Object(meta).to_string());
         if meta
@@ -177,23 +179,25 @@ impl Claims {
         {
             return Err(wrong("meta", "has to be at most 4096 bytes of JSON"));
         }
+
         // Ids of apps are often numbers, and other issuers may use the claim for anything.
         let app = self.0.remove(app_claim).filter(|app| !app.is_null());
         let app = app.map(|app| app.as_str().map_or_else(|| app.to_string(), str::to_owned));
+
         // An `iat` that is no time counts as missing, and one in milliseconds as such, so that the
         // token escapes no logout.
         let issued_ms = self
             .date_ms("iat")
             .unwrap_or(None)
             .map(|ms| if ms > TIME_MS_MAX { ms / 1000 } else { ms });
-        let (policy, rights) = (self.policy()?, self.rights(app.as_deref(), &user)?);
-        let shared = |text: String| Arc::from(text);
-        let (device, meta) = (device.map(shared), meta.map(shared));
+        let policy = self.policy()?;
+        let rights = self.rights(app.as_deref(), &user)?;
+
         Ok(Grant {
             user: user.into(),
             app,
-            device,
-            meta,
+            device: device.map(Arc::from),
+            meta: meta.map(Arc::from),
             expires_ms,
             issued_ms,
             policy,
@@ -207,15 +211,18 @@ impl Claims {
         let per: Option<Per> = self.take("per", "has to be user or device")?;
         let handover: Option<Handover> = self.take("handover", "has to be wait or immediate")?;
         let max: Option<u32> = self.take("max", "has to be a number of connections")?;
+
         if max == Some(0) {
             return Err(wrong("max", "has to be at least 1"));
         }
         if word.is_none() && max.is_none() {
             let alone = per.map(|_| "per").or(handover.map(|_| "handover"));
-            return alone.map_or(Ok(None), |claim| {
-                Err(wrong(claim, "needs the claim `policy` beside it"))
-            });
+            return match alone {
+                Some(claim) => Err(wrong(claim, "needs the claim `policy` beside it")),
+                None => Ok(None),
+            };
         }
+
         let per = per.unwrap_or(Per::User);
         Ok(Some(match word.unwrap_or(PolicyWord::Multi) {
             PolicyWord::Multi => Policy::Multi {
@@ -243,10 +250,12 @@ impl Claims {
                 format!("has to name topics of 1 to {max} bytes without control characters"),
             ));
         }
+
         let subscribe = self.texts("subscribe")?;
         // Tokens for earlier releases may use these claims for something else.
-        let [publish, follow] =
-            ["publish", "follow"].map(|claim| self.texts(claim).unwrap_or_default());
+        let publish = self.texts("publish").unwrap_or_default();
+        let follow = self.texts("follow").unwrap_or_default();
+
         let rights = TokenRights {
             topics: topics.into_iter().map(Arc::from).collect(),
             subscribe: subscribe
@@ -257,6 +266,7 @@ impl Claims {
             follow: follow.iter().map(|text| pattern_of(text, user)).collect(),
             asks_on_subscribe: self.0.get("ask_on_subscribe") == Some(&Value::Bool(true)),
         };
+
         Ok(if rights == TokenRights::default() {
             Arc::clone(&NO_RIGHTS)
         } else {
@@ -270,6 +280,7 @@ impl Claims {
             Some(StringOrList::One(text)) => vec![text],
             Some(StringOrList::Many(texts)) => texts,
         };
+
         if texts.len() > LIST_MAX {
             return Err(wrong(claim, "has to be a list of at most 256"));
         }

@@ -33,18 +33,20 @@ pub fn tokens(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
+
     match VERIFIER.check(text, NOW_MS) {
-        Ok(grant) => hold(&grant),
+        Ok(grant) => check_limits(&grant),
         Err(refused) => assert!(
             text.len() < 16 || !refused.to_string().contains(text),
             "{refused}"
         ),
     }
+
     if let Ok(claims) = serde_json::from_str::<Map<String, Value>>(text) {
         let signed = VERIFIER.check(&MINTER.mint(&claims), NOW_MS);
         match (Grant::read(claims, "sub"), signed) {
             (Ok(read), Ok(granted)) => {
-                hold(&read);
+                check_limits(&read);
                 assert_eq!(
                     (read.user, read.policy, read.rights),
                     (granted.user, granted.policy, granted.rights)
@@ -66,6 +68,7 @@ pub fn tokens(data: &[u8]) {
             (Err(refused), signed) => assert!(signed.is_err(), "{refused}"),
         }
     }
+
     for may_hold_secrets in [false, true] {
         if let Ok(keys) = KeySet::jwks(data, may_hold_secrets) {
             // Whatever the keys are, the check must not panic.
@@ -75,7 +78,7 @@ pub fn tokens(data: &[u8]) {
 }
 
 /// Checks that a grant is within the limits of the directory.
-fn hold(grant: &Grant) {
+fn check_limits(grant: &Grant) {
     assert!(
         is_user(&grant.user) && grant.device.as_deref().is_none_or(is_optional_name),
         "{grant:?}"

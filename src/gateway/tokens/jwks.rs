@@ -10,13 +10,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use bytes::Bytes;
 use metrics::counter;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::http::{Client, without_secrets};
-use switchboard_runtime::net::{LogThrottle, decode_text, load_text};
+use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
+use switchboard_runtime::net::{LogThrottle, TextFileError, decode_text, load_text};
 use switchboard_runtime::random;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use super::keys::KeySet;
+use super::keys::{KeyError, KeySet};
 
 /// Maximum size of a set, in bytes. A key takes less than 2 KiB, its certificates some more.
 const SET_BYTES_MAX: usize = 256 << 10;
@@ -48,6 +48,26 @@ pub enum JwksLocation {
     File(PathBuf),
     /// URL with `http` or `https`.
     Url(String),
+}
+
+/// Reason why a key set can't be read.
+#[derive(Debug, thiserror::Error)]
+pub enum JwksError {
+    /// The file can't be read.
+    #[error(transparent)]
+    File(#[from] TextFileError),
+    /// The request got no answer.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    /// The answer has another status than 200.
+    #[error("the answer was {0}")]
+    Status(StatusCode),
+    /// The answer is not text.
+    #[error("the answer is no text in UTF-8 or UTF-16")]
+    Encoding,
+    /// The text has no usable keys.
+    #[error(transparent)]
+    Keys(#[from] KeyError),
 }
 
 /// Key set that is kept up to date.
@@ -95,12 +115,14 @@ impl JwksCache {
             let is_read = self.read().await;
             self.read.send_replace(Some(Instant::now()));
             sleep(self.pause_min).await;
+
             let rest = if is_read { self.source.refresh } else { retry };
             retry = if is_read {
                 self.pause_min
             } else {
                 (retry * 2).min(RETRY_MAX)
             };
+
             // The set is read again in both cases.
             let _ = Deadline::after(random::jittered(rest, 0.1))
                 .limit(self.wanted.notified())
@@ -118,6 +140,7 @@ impl JwksCache {
         {
             return false;
         }
+
         self.wanted.notify_one();
         matches!(
             Deadline::after(FETCH_TIMEOUT).limit(read.changed()).await,
@@ -127,10 +150,11 @@ impl JwksCache {
 
     /// Reads the key set. After a failure the previous keys stay valid.
     async fn read(&self) -> bool {
-        let read = self.fetch().await;
+        let read = self.source.at.read(&self.http).await;
         let result = if read.is_ok() { "ok" } else { "failed" };
         counter!("switchboard_client_jwks_reads_total", "process" => Arc::clone(&self.process), "result" => result)
             .increment(1);
+
         match read {
             Ok(keys) => {
                 tracing::debug!(jwks = %self.source.at, keys = keys.len(), "the key set for client tokens was read");
@@ -145,10 +169,6 @@ impl JwksCache {
                 false
             }
         }
-    }
-
-    async fn fetch(&self) -> Result<KeySet, String> {
-        self.source.at.read(&self.http).await
     }
 }
 
@@ -166,16 +186,16 @@ impl JwksLocation {
     ///
     /// # Errors
     /// The reason why there is none.
-    pub async fn load(&self) -> Result<KeySet, String> {
+    pub async fn load(&self) -> Result<KeySet, JwksError> {
         self.read(&Client::new().answer_bytes_max(SET_BYTES_MAX))
             .await
     }
 
-    async fn read(&self, http: &Client) -> Result<KeySet, String> {
+    async fn read(&self, http: &Client) -> Result<KeySet, JwksError> {
         match self {
             Self::File(path) => {
-                let text = load_text(path).await.map_err(|error| error.to_string())?;
-                KeySet::jwks(text.as_bytes(), true).map_err(|error| error.to_string())
+                let text = load_text(path).await?;
+                Ok(KeySet::jwks(text.as_bytes(), true)?)
             }
             Self::Url(url) => {
                 let accept = [(header::ACCEPT, HeaderValue::from_static("application/json"))];
@@ -186,13 +206,13 @@ impl JwksLocation {
                     Bytes::new(),
                     FETCH_TIMEOUT,
                 );
-                let answer = asked.await.map_err(|error| error.to_string())?;
+                let answer = asked.await?;
                 if answer.status != StatusCode::OK {
-                    return Err(format!("the answer was {}", answer.status));
+                    return Err(JwksError::Status(answer.status));
                 }
-                let text =
-                    decode_text(&answer.body).ok_or("the answer is no text in UTF-8 or UTF-16")?;
-                KeySet::jwks(text.as_bytes(), false).map_err(|error| error.to_string())
+
+                let text = decode_text(&answer.body).ok_or(JwksError::Encoding)?;
+                Ok(KeySet::jwks(text.as_bytes(), false)?)
             }
         }
     }

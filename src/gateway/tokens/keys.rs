@@ -132,10 +132,12 @@ impl Secret {
         for end in [b'\n', b'\r'] {
             line.pop_if(|last| *last == end);
         }
+
         let bare = line.trim_ascii();
         let quoted = [b'"', b'\'']
             .iter()
             .find_map(|quote| bare.strip_prefix(&[*quote])?.strip_suffix(&[*quote]));
+
         let mut readings = vec![line.clone()];
         for reading in [quoted.unwrap_or(bare), bytes] {
             if !readings.iter().any(|known| known == reading) {
@@ -185,10 +187,11 @@ impl KeySet {
     /// If the secret is too short, or a public key.
     pub fn shared(secret: &Secret) -> Result<Self, KeyError> {
         let mut keys = Self::secret(secret.as_bytes())?;
-        secret.0[1..]
-            .iter()
-            .filter_map(|reading| Self::secret(reading).ok())
-            .for_each(|other| keys.add(other));
+        for reading in &secret.0[1..] {
+            if let Ok(other) = Self::secret(reading) {
+                keys.add(other);
+            }
+        }
         Ok(keys)
     }
 
@@ -201,6 +204,7 @@ impl KeySet {
         if secret.len() < SECRET_BYTES_MIN {
             return Err(KeyError::ShortSecret(secret.len()));
         }
+
         let algorithms = vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
         Ok(Self(vec![Key {
             id: None,
@@ -218,6 +222,7 @@ impl KeySet {
         if pem.windows(11).any(|part| part == b"PRIVATE KEY") {
             return Err(KeyError::Private);
         }
+
         let key = DecodingKey::from_rsa_pem(pem)
             .or_else(|_| DecodingKey::from_ec_pem(pem))
             .or_else(|_| DecodingKey::from_ed_pem(pem))
@@ -225,6 +230,7 @@ impl KeySet {
             .and_then(with_rsa_numbers)
             .ok_or(KeyError::Pem)?;
         let algorithms = algorithms_of(&key).unwrap_or(Err(KeyError::Pem))?;
+
         Ok(Self(vec![Key {
             id: None,
             algorithms,
@@ -242,11 +248,13 @@ impl KeySet {
         struct Set {
             keys: Vec<Value>,
         }
+
         let set: Set =
             serde_json::from_slice(text).map_err(|error| KeyError::Jwks(error.to_string()))?;
         if set.keys.len() > KEYS_MAX {
             return Err(KeyError::TooMany(set.keys.len()));
         }
+
         let count = set.keys.len();
         let read = set.keys.into_iter().filter_map(|mut key| {
             if key.get("alg").is_some_and(|name| name == ED25519) {
@@ -257,6 +265,7 @@ impl KeySet {
         let usable: Vec<Key> = read
             .filter_map(|jwk| Key::new(&jwk, may_hold_secrets)?.ok())
             .collect();
+
         if usable.is_empty() {
             Err(KeyError::NoneUsable(count))
         } else {
@@ -302,6 +311,7 @@ impl Key {
         {
             return None;
         }
+
         // Some issuers publish the operation of the private half.
         let is_for_signatures = |operation: &KeyOperations| {
             matches!(operation, KeyOperations::Verify | KeyOperations::Sign)
@@ -314,6 +324,7 @@ impl Key {
         {
             return None;
         }
+
         match &jwk.algorithm {
             AlgorithmParameters::OctetKey(_) if !may_be_secret => return None,
             AlgorithmParameters::OctetKeyPair(parameters)
@@ -323,17 +334,22 @@ impl Key {
             }
             _ => {}
         }
+
         let key = DecodingKey::from_jwk(jwk).ok()?;
         let mut algorithms = match algorithms_of(&key)? {
             Ok(algorithms) => algorithms,
             Err(unusable) => return Some(Err(unusable)),
         };
+
         // A key with `alg` is used only with this algorithm.
         if let Some(meant) = jwk.common.key_algorithm {
             let meant = Algorithm::try_from(meant).ok()?;
             algorithms.retain(|algorithm| *algorithm == meant);
         }
-        algorithms.first()?;
+        if algorithms.is_empty() {
+            return None;
+        }
+
         Some(Ok(Self {
             id: jwk.common.key_id.clone(),
             algorithms,
@@ -347,6 +363,7 @@ fn check_not_public(secret: &[u8]) -> Result<(), KeyError> {
     let Ok(text) = std::str::from_utf8(secret) else {
         return Ok(());
     };
+
     let is_pem = ["PUBLIC KEY-----", "CERTIFICATE-----"]
         .iter()
         .any(|kind| text.contains(kind));
@@ -354,11 +371,14 @@ fn check_not_public(secret: &[u8]) -> Result<(), KeyError> {
         let read = serde_json::from_str::<Value>(text);
         read.is_ok_and(|json| json.get("kty").is_some() || json.get("keys").is_some())
     };
-    match text.trim_start().starts_with('{') {
-        _ if is_pem => Err(KeyError::PublicPem),
-        true if is_jwk() => Err(KeyError::Jwk),
-        _ => Ok(()),
+
+    if is_pem {
+        return Err(KeyError::PublicPem);
     }
+    if text.trim_start().starts_with('{') && is_jwk() {
+        return Err(KeyError::Jwk);
+    }
+    Ok(())
 }
 
 /// Algorithms that a key can check. `None` if it has an unknown type, or is a point outside its
@@ -367,13 +387,14 @@ fn algorithms_of(key: &DecodingKey) -> Option<Result<Vec<Algorithm>, KeyError>> 
     let bytes = match key.kind() {
         DecodingKeyKind::RsaModulusExponent { n, .. } => {
             let modulus = without_zeros(n).len();
-            return Some(match MODULUS_BYTES.contains(&modulus) {
-                true => Ok(RSA_ALGORITHMS.to_vec()),
-                false => Err(KeyError::RsaBits(modulus * 8)),
-            });
+            if !MODULUS_BYTES.contains(&modulus) {
+                return Some(Err(KeyError::RsaBits(modulus * 8)));
+            }
+            return Some(Ok(RSA_ALGORITHMS.to_vec()));
         }
         DecodingKeyKind::SecretOrDer(bytes) => bytes,
     };
+
     match key.family() {
         AlgorithmFamily::Hmac if bytes.len() < SECRET_BYTES_MIN => {
             Some(Err(KeyError::ShortSecret(bytes.len())))
@@ -399,10 +420,11 @@ fn with_rsa_numbers(key: DecodingKey) -> Option<DecodingKey> {
     if key.family() != AlgorithmFamily::Rsa {
         return Some(key);
     }
+
     let mut reader = SliceReader::new(key.try_get_as_bytes().ok()?).ok()?;
     let numbers = reader.sequence(|numbers| {
-        let (modulus, exponent): (UintRef<'_>, UintRef<'_>) =
-            (numbers.decode()?, numbers.decode()?);
+        let modulus: UintRef<'_> = numbers.decode()?;
+        let exponent: UintRef<'_> = numbers.decode()?;
         Ok(DecodingKey::from_rsa_raw_components(
             modulus.as_bytes(),
             exponent.as_bytes(),

@@ -75,6 +75,7 @@ impl Minter {
             ],
             None => possible.to_vec(),
         };
+
         // Only a signature shows whether the algorithm fits the curve.
         let fits = |algorithm: &Algorithm| {
             possible.contains(algorithm) && sign(b"", &key, *algorithm).is_some()
@@ -84,6 +85,7 @@ impl Minter {
                 algorithm.map_or(MintError::Pem, |name| MintError::Algorithm(name.to_owned()))
             );
         };
+
         Ok(Self {
             key,
             header: Header::new(algorithm),

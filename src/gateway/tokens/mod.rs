@@ -24,7 +24,7 @@ pub(crate) mod tests;
 mod verifier;
 
 pub use claims::{Grant, TokenRights};
-pub use jwks::{JwksLocation, JwksSource};
+pub use jwks::{JwksError, JwksLocation, JwksSource};
 pub use keys::{KeyError, KeySet, Secret};
 pub use mint::{MintError, Minter};
 pub use verifier::{ANY_AUDIENCE, Settings, TOKEN_BYTES_MAX, TokenError, Verifier};

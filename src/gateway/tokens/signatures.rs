@@ -23,6 +23,7 @@ pub(super) fn verify(
     let Ok(signature) = URL_SAFE_NO_PAD.decode(signature) else {
         return false;
     };
+
     let bytes = match key.kind() {
         DecodingKeyKind::SecretOrDer(bytes) => bytes,
         DecodingKeyKind::RsaModulusExponent { n, e } => {
@@ -34,9 +35,11 @@ pub(super) fn verify(
                 .is_some_and(|(known, _)| key.verify(known, message, &signature).is_ok());
         }
     };
-    if let Some(hash) = shared(algorithm) {
+
+    if let Some(hash) = hmac_algorithm(algorithm) {
         return hmac::verify(&hmac::Key::new(hash, bytes), message, &signature).is_ok();
     }
+
     let known: &dyn VerificationAlgorithm = match algorithm {
         Algorithm::ES256 => &ECDSA_P256_SHA256_FIXED,
         Algorithm::ES384 => &ECDSA_P384_SHA384_FIXED,
@@ -53,10 +56,12 @@ pub(super) fn sign(message: &[u8], key: &EncodingKey, algorithm: Algorithm) -> O
     if key.family() != algorithm.family() {
         return None;
     }
+
     let bytes = key.as_bytes();
-    if let Some(hash) = shared(algorithm) {
+    if let Some(hash) = hmac_algorithm(algorithm) {
         return Some(URL_SAFE_NO_PAD.encode(hmac::sign(&hmac::Key::new(hash, bytes), message)));
     }
+
     let signature = match algorithm {
         Algorithm::ES256 => {
             let signature: p256::ecdsa::Signature = p256::ecdsa::SigningKey::from_pkcs8_der(bytes)
@@ -91,7 +96,7 @@ fn sign_rsa(
     Ok(signature)
 }
 
-fn shared(algorithm: Algorithm) -> Option<hmac::Algorithm> {
+fn hmac_algorithm(algorithm: Algorithm) -> Option<hmac::Algorithm> {
     match algorithm {
         Algorithm::HS256 => Some(hmac::HMAC_SHA256),
         Algorithm::HS384 => Some(hmac::HMAC_SHA384),

@@ -224,6 +224,7 @@ impl Verifier {
             Err(refused @ (TokenError::UnknownKey | TokenError::NoKeys)) => refused,
             settled => return settled,
         };
+
         match &self.jwks {
             Some(jwks) if jwks.renewed().await => self.check(token, clock::wall_ms()),
             _ => Err(refused),
@@ -235,8 +236,10 @@ impl Verifier {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError::TooLarge);
         }
+
         let head = head(token)?;
         let algorithm = algorithm_named(&head.alg).ok_or(TokenError::Algorithm)?;
+
         let changing = self.jwks.as_ref().and_then(JwksCache::keys);
         let is_waiting = self.jwks.is_some() && changing.is_none();
         let keys = [Some(&self.settings.keys), changing.as_deref()];
@@ -245,10 +248,13 @@ impl Verifier {
             .flatten()
             .flat_map(|keys| keys.for_header(head.kid.as_deref()))
             .collect();
-        let mut refused = match (named.is_empty(), is_waiting) {
-            (_, true) => TokenError::NoKeys,
-            (true, false) => TokenError::UnknownKey,
-            (false, false) => TokenError::Algorithm,
+
+        let mut refused = if is_waiting {
+            TokenError::NoKeys
+        } else if named.is_empty() {
+            TokenError::UnknownKey
+        } else {
+            TokenError::Algorithm
         };
         for key in named
             .into_iter()
@@ -270,6 +276,7 @@ impl Verifier {
         if known.is_empty() {
             return Ok(());
         }
+
         match claims.names("iss")? {
             Some(named) if is_any_of(&named, known) => Ok(()),
             Some(_) => Err(TokenError::Issuer),
@@ -284,6 +291,7 @@ impl Verifier {
         if own.iter().any(|name| name == ANY_AUDIENCE) {
             return Ok(());
         }
+
         let named = claims.names("aud")?;
         if own.is_empty() {
             if named.is_none_or(|named| named.is_empty()) {
@@ -297,8 +305,12 @@ impl Verifier {
             }
             return Err(TokenError::NoAudience);
         }
+
         // Access tokens of Amazon Cognito have the id of the application in `client_id` instead.
-        let named = named.map_or_else(|| claims.names("client_id"), |named| Ok(Some(named)))?;
+        let named = match named {
+            Some(named) => Some(named),
+            None => claims.names("client_id")?,
+        };
         match named {
             Some(named) if is_any_of(&named, own) => Ok(()),
             Some(_) => Err(TokenError::Audience),
@@ -310,6 +322,7 @@ impl Verifier {
     fn grant(&self, mut claims: Claims, now_ms: u64) -> Result<Grant, TokenError> {
         self.check_issuer(&claims)?;
         self.check_audience(&claims)?;
+
         let leeway_ms = clock::millis(self.settings.leeway);
         let early_ms = claims
             .not_before_ms()?
@@ -322,6 +335,7 @@ impl Verifier {
                 TokenError::NotYetValid
             });
         }
+
         // A client that connects within the leeway gets all of it, and is not disconnected at once.
         let expires_ms = claims.expires_ms()?.map(|exp| {
             if now_ms < exp {
@@ -338,6 +352,7 @@ impl Verifier {
                 "a token never expires: its `exp` seems to be in milliseconds, and has to be in seconds"
             );
         }
+
         claims.grant(
             &self.settings.user_claim,
             &self.settings.app_claim,
@@ -359,6 +374,7 @@ fn claims(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Result<Claims
     if !verify(signature, signed.as_bytes(), key, algorithm) {
         return Err(TokenError::Signature);
     }
+
     let (_, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
     let claims = URL_SAFE_NO_PAD
         .decode(claims)
@@ -375,6 +391,7 @@ fn head(token: &str) -> Result<TokenHeader, TokenError> {
     else {
         return Err(TokenError::Malformed);
     };
+
     let head = URL_SAFE_NO_PAD
         .decode(head)
         .map_err(|_| TokenError::Malformed)?;

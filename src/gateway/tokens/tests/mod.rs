@@ -162,10 +162,8 @@ fn a_key_for_other_operations_checks_no_token() {
 
 #[test]
 fn a_comment_in_a_secret_file_is_no_secret() {
-    let (file, comment) = (
-        tempfile::NamedTempFile::new().unwrap(),
-        "# managed by our configuration tool, do not edit\n",
-    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let comment = "# managed by our configuration tool, do not edit\n";
     std::fs::write(file.path(), comment).unwrap();
     assert!(
         Secret::read(file.path())
@@ -537,10 +535,8 @@ fn claims_become_what_is_granted() {
 
 #[test]
 fn of_a_set_only_what_can_check_tokens_is_taken() {
-    let (good, short) = (
-        p256(1),
-        json!({ "kty": "OKP", "crv": "Ed25519", "x": "AAAA" }),
-    );
+    let good = p256(1);
+    let short = json!({ "kty": "OKP", "crv": "Ed25519", "x": "AAAA" });
     let mut for_encryption = ed25519(1).jwk;
     for_encryption["use"] = json!("enc");
     let mut off_curve = p256(2).jwk;
@@ -580,11 +576,10 @@ struct Issuer {
 
 impl Issuer {
     async fn start(set: String) -> Self {
-        let (set, asked) = (
-            Arc::new(Mutex::new((StatusCode::OK, set))),
-            Arc::new(Mutex::new(0)),
-        );
-        let (shown, counted) = (Arc::clone(&set), Arc::clone(&asked));
+        let set = Arc::new(Mutex::new((StatusCode::OK, set)));
+        let asked = Arc::new(Mutex::new(0));
+        let shown = Arc::clone(&set);
+        let counted = Arc::clone(&asked);
         let router = Router::new().route(
             "/jwks",
             get(move || {
@@ -657,7 +652,8 @@ async fn until(verifier: &Verifier, token: &str, is: impl Fn(&Result<Grant, Toke
 
 #[tokio::test]
 async fn new_keys_are_found_by_tokens_that_name_them_and_old_ones_stay_while_the_issuer_is_away() {
-    let (old, new) = (p256(1), ed25519(2));
+    let old = p256(1);
+    let new = ed25519(2);
     let issuer = Issuer::start(jwks(&[("old", &old)])).await;
     let mut tasks = JoinSet::new();
     let verifier = issuer.verifier(Duration::from_millis(20), &mut tasks);
@@ -702,7 +698,8 @@ async fn new_keys_are_found_by_tokens_that_name_them_and_old_ones_stay_while_the
 
 #[tokio::test]
 async fn strangers_do_not_make_the_issuer_be_asked_all_the_time() {
-    let (known, unknown) = (p256(1), p256(2));
+    let known = p256(1);
+    let unknown = p256(2);
     let issuer = Issuer::start(jwks(&[("known", &known)])).await;
     let mut tasks = JoinSet::new();
     let verifier = issuer.verifier(Duration::from_secs(3600), &mut tasks);
@@ -730,7 +727,8 @@ async fn without_any_keys_yet_a_token_is_not_called_wrong() {
 
 #[tokio::test]
 async fn a_set_in_a_file_is_read_again_when_it_changes() {
-    let (old, new) = (p256(1), p256(2));
+    let old = p256(1);
+    let new = p256(2);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), jwks(&[("old", &old)])).unwrap();
     let mut settings = settings(KeySet::default());
