@@ -38,7 +38,7 @@ const LAST_SEEN_WITHIN: Duration = Duration::from_millis(500);
 const CLUSTER_WITHIN: Duration = Duration::from_secs(3);
 
 /// Users in one request to a directory node.
-const USERS_A_REQUEST: usize = 1024;
+const USERS_PER_REQUEST: usize = 1024;
 
 /// Gateway behind the HTTP API.
 pub(super) struct GatewayBackend {
@@ -116,6 +116,7 @@ impl Backend for GatewayBackend {
             if let DirectoryRequest::Change(change) = request {
                 return self.directory.change(change).await;
             }
+
             let within = self.settings.ask;
             // Operators ask for the status of the cluster to find a fault, so this answer must not
             // take long.
@@ -124,6 +125,7 @@ impl Backend for GatewayBackend {
             } else {
                 within
             };
+
             let mut answer = self.directory.ask(request, within).await;
             match &mut answer {
                 Ok(Answer::Cluster(cluster)) => cluster.node = None,
@@ -221,18 +223,19 @@ impl Backend for GatewayBackend {
             if alone {
                 return vec![None; users.len()];
             }
+
             let mut seen = Vec::with_capacity(users.len());
-            for some in users.chunks(USERS_A_REQUEST) {
-                let asked = some.iter().map(|user| Arc::from(*user)).collect();
-                let asked = DirectoryRequest::LastSeen {
-                    users: asked,
+            for chunk in users.chunks(USERS_PER_REQUEST) {
+                let request = DirectoryRequest::LastSeen {
+                    users: chunk.iter().map(|user| Arc::from(*user)).collect(),
                     revision,
                 };
-                match self.directory.ask(asked, LAST_SEEN_WITHIN).await {
-                    Ok(Answer::LastSeen(told)) if told.len() == some.len() => seen.extend(told),
+                match self.directory.ask(request, LAST_SEEN_WITHIN).await {
+                    Ok(Answer::LastSeen(times)) if times.len() == chunk.len() => seen.extend(times),
                     _ => break,
                 }
             }
+
             seen.resize(users.len(), None);
             seen
         })

@@ -30,14 +30,15 @@ pub(super) fn outside_cluster(
         .iter()
         .map(|peer| (peer.clone(), String::new()))
         .collect();
-    let (nodes, directory, replica) = (
-        Arc::new(Lock::new(nodes)),
-        directory.clone(),
-        Arc::clone(replica),
-    );
+    let nodes = Arc::new(Lock::new(nodes));
+    let directory = directory.clone();
+    let replica = Arc::clone(replica);
+
     let list: ListAddresses = Arc::new(move || {
-        let (nodes, directory, replica) =
-            (Arc::clone(&nodes), directory.clone(), Arc::clone(&replica));
+        let nodes = Arc::clone(&nodes);
+        let directory = directory.clone();
+        let replica = Arc::clone(&replica);
+
         Box::pin(async move {
             if let Ok(Answer::Cluster(cluster)) = directory
                 .ask(DirectoryRequest::Cluster, NODES_TIMEOUT)
@@ -49,6 +50,7 @@ pub(super) fn outside_cluster(
                     .map(|member| (member.peer, member.api))
                     .collect();
             }
+
             let nodes = nodes.lock().clone();
             listeners::of_cluster(
                 &*replica,
@@ -58,5 +60,6 @@ pub(super) fn outside_cluster(
             )
         })
     });
+
     Arc::new(destinations.except_cluster(bound, list))
 }

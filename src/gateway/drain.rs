@@ -45,7 +45,7 @@ const TICK: Duration = Duration::from_millis(20);
 const SLICE: usize = 256;
 
 /// Interval between log lines about the progress of a drain.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time without another gateway that accepts clients, or without a leader, after which clients are
 /// no longer expected to arrive elsewhere. A gateway that is being replaced is back sooner.
@@ -60,6 +60,7 @@ const LAST_ANSWERS: Duration = Duration::from_millis(100);
 pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
     let mut drains = driver.replica().follow_drains();
     let mut before: Option<DrainMark> = None;
+
     let follow = async {
         loop {
             let mark = drains
@@ -67,22 +68,24 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
                 .get(&*driver.peers.settings.id)
                 .filter(|mark| mark.session.is_none())
                 .cloned();
+
             let changed = async {
-                let changes = |mark: &Option<DrainMark>, now: Option<&DrainMark>| {
+                let differs = |now: Option<&DrainMark>| {
                     mark.as_ref() != now.filter(|now| now.session.is_none())
                 };
                 // The sender lives as long as the replica, and `driver` holds the replica.
                 let _ = drains
-                    .wait_for(|drains| changes(&mark, drains.get(&*driver.peers.settings.id)))
+                    .wait_for(|drains| differs(drains.get(&*driver.peers.settings.id)))
                     .await;
             };
+
             match &mark {
                 Some(mark) => {
                     tracing::info!(revision = mark.since, plan = ?mark.plan, "this gateway is drained by an operator");
                     let done = async {
-                        let all_left = send_away(driver, &mark.plan).await;
+                        let all_left = drain_clients(driver, &mark.plan).await;
                         if !all_left {
-                            driver.entrance.close_rest(CloseCode::Restart);
+                            driver.admission.close_rest(CloseCode::Restart);
                         }
                         tracing::info!(
                             all_left,
@@ -98,47 +101,51 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
                 None => {
                     if before.is_some() {
                         tracing::info!(
-                            open = driver.entrance.connection_limit.taken(),
+                            open = driver.admission.connection_limit.taken(),
                             "the drain is lifted: this gateway takes clients again"
                         );
                     }
-                    driver.entrance.take_clients_again();
+                    driver.admission.take_clients_again();
                     changed.await;
                 }
             }
             before = mark;
         }
     };
+
     stop.run_until_cancelled(follow).await;
 }
 
 /// Stops accepting clients and sends the connected ones away. Returns whether all of them have left
 /// before the deadline.
-pub(super) async fn send_away(driver: &Driver, plan: &DrainPlan) -> bool {
+pub(super) async fn drain_clients(driver: &Driver, plan: &DrainPlan) -> bool {
     let deadline = Deadline::after(Duration::from_millis(plan.deadline_ms));
-    by_deadline(driver, deadline, empty(driver, plan)).await
+    by_deadline(driver, deadline, evict_clients(driver, plan)).await
 }
 
 /// Drains the gateway because its process ends. Returns whether, before the deadline, all clients
 /// have left, are unregistered, and need nothing more from this process.
-pub(super) async fn send_away_for_good(
+pub(super) async fn drain_for_shutdown(
     driver: &Driver,
     plan: &DrainPlan,
     deadline: Deadline,
 ) -> bool {
     let done = async {
-        empty(driver, plan).await;
+        evict_clients(driver, plan).await;
         unregistered(driver).await;
+
         while driver.table().draining.awaits_clients() {
             sleep(TICK).await;
         }
-        while driver.peers.carrier.count() > 0 && driver.entrance.redirects.has_others() {
+        while driver.peers.carrier.count() > 0 && driver.admission.redirects.has_others() {
             sleep(TICK).await;
         }
+
         if driver.table().detached().len() > 0 {
             sleep(LAST_ANSWERS).await;
         }
     };
+
     tokio::select! {
         done = by_deadline(driver, deadline, done) => done,
         never = close_stranded(driver) => match never {},
@@ -148,11 +155,12 @@ pub(super) async fn send_away_for_good(
 async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Output = ()>) -> bool {
     let is_done = tokio::select! {
         done = deadline.limit(done) => done.is_ok(),
-        () = tell_progress(driver) => false,
+        () = log_progress(driver) => false,
     };
+
     if !is_done {
         tracing::warn!(
-            open = driver.entrance.connection_limit.taken(),
+            open = driver.admission.connection_limit.taken(),
             "the drain took too long; closing the rest"
         );
     }
@@ -160,39 +168,41 @@ async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Outp
 }
 
 /// Refuses new clients, tells all others to leave, and waits until all sockets are closed.
-async fn empty(driver: &Driver, plan: &DrainPlan) {
-    driver.entrance.refuse_clients(plan);
-    let open = driver.entrance.connection_limit.taken();
-    let (rate_per_s, deadline_ms) = (plan.rate_per_s, plan.deadline_ms);
+async fn evict_clients(driver: &Driver, plan: &DrainPlan) {
+    driver.admission.refuse_clients(plan);
+
+    let open = driver.admission.connection_limit.taken();
     tracing::info!(
         open,
-        rate_per_s,
-        deadline_ms,
+        rate_per_s = plan.rate_per_s,
+        deadline_ms = plan.deadline_ms,
         "draining: clients are asked to reconnect elsewhere"
     );
-    if !plan.redirect_to.is_empty() && driver.entrance.redirects.urls(&plan.redirect_to).is_empty()
+    if !plan.redirect_to.is_empty()
+        && driver
+            .admission
+            .redirects
+            .urls(&plan.redirect_to)
+            .is_empty()
     {
         tracing::warn!(
             targets = ?plan.redirect_to,
             "clients choose their next gateway, because no target of the drain runs, accepts clients and has --advertise-url"
         );
     }
-    tell_all(driver, plan).await;
-    driver.entrance.connection_limit.all_left().await;
+
+    send_all_goodbyes(driver, plan).await;
+    driver.admission.connection_limit.all_closed().await;
 }
 
 /// Waits until the closed connections are unregistered, as long as there is a leader.
 async fn unregistered(driver: &Driver) {
-    let (tell, idle) = oneshot::channel();
-    if driver
-        .peers
-        .commands
-        .send(RegistrarCommand::WhenIdle(tell))
-        .await
-        .is_err()
-    {
+    let (done, idle) = oneshot::channel();
+    let command = RegistrarCommand::WhenIdle(done);
+    if driver.peers.commands.send(command).await.is_err() {
         return;
     }
+
     let without_leader = async {
         while driver.peers.lease.is_held() {
             sleep(driver.peers.lease.left()).await;
@@ -210,34 +220,33 @@ async fn close_stranded(driver: &Driver) -> Infallible {
     let mut had_place = Instant::now();
     loop {
         sleep(TICK).await;
-        if driver.peers.lease.is_held() && driver.entrance.redirects.has_others() {
+        if driver.peers.lease.is_held() && driver.admission.redirects.has_others() {
             had_place = Instant::now();
         } else if had_place.elapsed() >= STRANDED_AFTER {
-            driver
-                .table()
-                .draining
-                .give_up()
-                .iter()
-                .for_each(|told| told.close_drained());
+            for handle in &driver.table().draining.give_up() {
+                handle.close_drained();
+            }
         }
     }
 }
 
 /// Sends a `goodbye` frame to every client. Clients that wait for a first position, as during a
 /// restart of the message store, come last: they would begin with a gap at their next gateway.
-async fn tell_all(driver: &Driver, plan: &DrainPlan) {
-    let patience = Deadline::after(PAUSE_MAX.min(Duration::from_millis(plan.deadline_ms / 2)));
-    let waiting = tell(driver, plan, driver.table().all(), Handle::awaits_position).await;
+async fn send_all_goodbyes(driver: &Driver, plan: &DrainPlan) {
+    let deadline = Deadline::after(PAUSE_MAX.min(Duration::from_millis(plan.deadline_ms / 2)));
+    let waiting = send_goodbyes(driver, plan, driver.table().all(), Handle::awaits_position).await;
+
     for handle in &waiting {
-        while handle.awaits_position() && !handle.is_ending() && !patience.has_passed() {
+        while handle.awaits_position() && !handle.is_ending() && !deadline.has_passed() {
             sleep(TICK).await;
         }
     }
-    tell(driver, plan, waiting, |_| false).await;
+
+    send_goodbyes(driver, plan, waiting, |_| false).await;
 }
 
 /// Sends a `goodbye` frame to clients at the rate of the plan. Returns those that stay for now.
-async fn tell(
+async fn send_goodbyes(
     driver: &Driver,
     plan: &DrainPlan,
     all: Vec<Arc<Handle>>,
@@ -247,8 +256,10 @@ async fn tell(
     let began = Instant::now();
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut all, mut staying) = (all.into_iter(), Vec::new());
-    let mut told: u128 = 0;
+
+    let mut all = all.into_iter();
+    let mut staying = Vec::new();
+    let mut sent: u128 = 0;
     while all.len() > 0 {
         ticks.tick().await;
         let due = match plan.rate_per_s {
@@ -256,41 +267,43 @@ async fn tell(
             // The first client leaves at once, also at a slow rate.
             rate => 1 + u128::from(rate) * began.elapsed().as_millis() / 1000,
         };
-        let ways = driver.entrance.redirects.urls(&plan.redirect_to);
-        let has_others = driver.entrance.redirects.has_others();
-        while told < due && all.len() > 0 {
-            let slice = SLICE.min(usize::try_from(due - told).unwrap_or(SLICE));
+
+        let redirects = &driver.admission.redirects;
+        let urls = redirects.urls(&plan.redirect_to);
+        let has_others = redirects.has_others();
+
+        while sent < due && all.len() > 0 {
+            let slice = SLICE.min(usize::try_from(due - sent).unwrap_or(SLICE));
             for handle in all.by_ref().take(slice) {
                 if stays(&handle) {
                     staying.push(handle);
                     continue;
                 }
-                told += 1;
-                let close_reason =
-                    driver
-                        .entrance
-                        .redirects
-                        .close_reason(CloseCode::Drain, jitter, &ways);
-                match has_others {
-                    true => driver.tell_to_leave(&handle, close_reason),
+
+                sent += 1;
+                let close_reason = redirects.close_reason(CloseCode::Drain, jitter, &urls);
+                if has_others {
+                    driver.drain_client(&handle, close_reason);
+                } else {
                     // No other gateway could serve the client until it comes back here.
-                    false => handle.close(close_reason),
+                    handle.close(close_reason);
                 }
             }
             tokio::task::yield_now().await;
         }
     }
+
     staying
 }
 
 /// Logs the number of remaining clients at regular intervals, and never returns.
-async fn tell_progress(driver: &Driver) {
-    let mut ticks = interval(TELL_EVERY);
+async fn log_progress(driver: &Driver) {
+    let mut ticks = interval(LOG_INTERVAL);
     ticks.tick().await;
     loop {
         ticks.tick().await;
         tracing::info!(
-            open = driver.entrance.connection_limit.taken(),
+            open = driver.admission.connection_limit.taken(),
             "draining: clients are leaving"
         );
     }
@@ -307,6 +320,7 @@ pub(super) async fn announce(driver: &Driver, directory: &Directory, plan: Drain
         session: Some(epoch),
         plan,
     };
+
     match directory
         .ask(DirectoryRequest::Drain(drain), driver.peers.settings.ask)
         .await

@@ -22,16 +22,16 @@ use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
-const BEGIN: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Longest wait for the response to a forwarded read.
-const READ: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node sends a mark at least every 5 s. Twice that time without data ends the feed.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest wait for the list of nodes.
-const FIND: Duration = Duration::from_secs(2);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Largest error body that is read, in bytes.
 const ERROR_BYTES: usize = 4 << 10;
@@ -54,6 +54,7 @@ pub(super) async fn open(
         .transpose()?;
 
     let feed = first_answer(directory, http, |api| open_at(api, request)).await?;
+    // The closure owns the permit of the file, which so lasts as long as the feed.
     Ok(Box::pin(feed.inspect(move |_| {
         let _held = &file;
     })))
@@ -75,11 +76,9 @@ pub(super) async fn pass_on(
     http: &NodeClients,
     path: &str,
 ) -> Result<ForwardedResponse, FeedError> {
-    first_answer(
-        directory,
-        http,
-        |api| async move { get(&api, path, READ).await },
-    )
+    first_answer(directory, http, |api| async move {
+        get(&api, path, READ_TIMEOUT).await
+    })
     .await
 }
 
@@ -92,7 +91,10 @@ async fn first_answer<T, F>(
 where
     F: Future<Output = Result<T, FeedError>>,
 {
-    let mut members = match directory.ask(DirectoryRequest::Cluster, FIND).await {
+    let mut members = match directory
+        .ask(DirectoryRequest::Cluster, MEMBERS_TIMEOUT)
+        .await
+    {
         Ok(Answer::Cluster(cluster)) => cluster.members,
         _ => Vec::new(),
     };
@@ -100,12 +102,10 @@ where
         let first = usize::try_from(random::below(members.len() as u64)).unwrap_or(0);
         members.rotate_left(first);
     }
+
     let mut why = String::from("no directory node can be reached");
-    for api in members
-        .iter()
-        .flat_map(|member| http.of(member))
-        .collect::<Vec<_>>()
-    {
+    let apis: Vec<_> = members.iter().flat_map(|member| http.of(member)).collect();
+    for api in apis {
         let url = api.url.clone();
         match ask(api).await {
             Err(FeedError::Unavailable(refused)) => {
@@ -114,6 +114,7 @@ where
             settled => return settled,
         }
     }
+
     Err(FeedError::Unavailable(why))
 }
 
@@ -135,40 +136,42 @@ async fn get(
             within,
         )
         .await;
-    match answer.map_err(unavailable)? {
-        Response {
-            status: status @ StatusCode::SERVICE_UNAVAILABLE,
-            ..
-        } => Err(unavailable(format!("it answered {status}"))),
-        Response {
-            status,
-            headers,
-            body,
-        } => Ok(ForwardedResponse {
-            status,
-            headers,
-            body,
-        }),
+
+    let Response {
+        status,
+        headers,
+        body,
+    } = answer.map_err(unavailable)?;
+    if status == StatusCode::SERVICE_UNAVAILABLE {
+        return Err(unavailable(format!("it answered {status}")));
     }
+
+    Ok(ForwardedResponse {
+        status,
+        headers,
+        body,
+    })
 }
 
 async fn history_at(api: NodeApi, user: &str, revision: Revision) -> Result<History, FeedError> {
     // The node has to show everything that this process has shown. That also makes the answer as
     // fresh as the request demands.
-    let knobs = format!(
+    let freshness = format!(
         "consistency=cached&min_revision={revision}&timeout_ms={}",
-        BEGIN.as_millis()
+        OPEN_TIMEOUT.as_millis()
     );
     let (app, user) = scope::split(user);
     let app = app.map(|app| format!("&app={app}")).unwrap_or_default();
     let path = format!(
-        "/v1/users/{}/history?{knobs}{app}",
+        "/v1/users/{}/history?{freshness}{app}",
         utf8_percent_encode(user, NON_ALPHANUMERIC)
     );
-    let answer = get(&api, &path, BEGIN).await?;
+
+    let answer = get(&api, &path, OPEN_TIMEOUT).await?;
     if answer.status != StatusCode::OK {
         return Err(unavailable(format!("it answered {}", answer.status)));
     }
+
     let body: HistoryBody = serde_json::from_slice(&answer.body).map_err(unavailable)?;
     let lines = body
         .events
@@ -191,8 +194,9 @@ async fn open_at(
         header::ACCEPT,
         HeaderValue::from_static("application/x-ndjson"),
     );
+
     let answer = http
-        .stream(&url, headers, BEGIN, IDLE)
+        .stream(&url, headers, OPEN_TIMEOUT, IDLE_TIMEOUT)
         .await
         .map_err(unavailable)?;
     match answer.status {
@@ -239,6 +243,7 @@ fn lines(answer: ResponseStream) -> Feed {
                 // An empty line only keeps the connection alive.
                 continue;
             }
+
             let Mark {
                 revision,
                 n,
@@ -255,6 +260,7 @@ fn lines(answer: ResponseStream) -> Feed {
 
 fn query(request: &FeedRequest) -> String {
     let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+
     let mut pairs = Vec::new();
     match (request.from, request.settled) {
         (Some(from), None) => pairs.push(format!("from_revision={}", marks::text(from))),
@@ -273,6 +279,7 @@ fn query(request: &FeedRequest) -> String {
     if !request.types.is_empty() {
         pairs.push(format!("types={}", encode(&request.types.join(","))));
     }
+
     let user = request.user.as_deref().map(scope::bare);
     for (name, value) in [
         ("app", request.app()),
@@ -283,6 +290,7 @@ fn query(request: &FeedRequest) -> String {
             pairs.push(format!("{name}={}", encode(value)));
         }
     }
+
     if pairs.is_empty() {
         String::new()
     } else {

@@ -57,6 +57,7 @@ impl Lease {
             self.held_since
                 .store(nanos(clock::boottime()), Ordering::SeqCst);
         }
+
         let former = self.deadline.fetch_max(nanos(deadline), Ordering::SeqCst);
         let was_over = nanos(clock::boottime()) >= former;
         if was_over {
@@ -117,14 +118,15 @@ impl Lease {
     }
 
     /// Returns the change since the previous call, if any. Only the session keeper calls this.
-    pub(super) fn turn(&self) -> Option<LeaseChange> {
+    pub(super) fn take_change(&self) -> Option<LeaseChange> {
         let is_held = self.is_held();
-        let turn = if is_held {
-            LeaseChange::Held
-        } else {
-            LeaseChange::Fenced
-        };
-        (self.was_held.swap(is_held, Ordering::SeqCst) != is_held).then_some(turn)
+        let was_held = self.was_held.swap(is_held, Ordering::SeqCst);
+
+        match (was_held, is_held) {
+            (false, true) => Some(LeaseChange::Held),
+            (true, false) => Some(LeaseChange::Fenced),
+            _ => None,
+        }
     }
 }
 
@@ -170,15 +172,15 @@ mod tests {
     #[test]
     fn each_turn_is_told_once() {
         let lease = Lease::default();
-        assert_eq!(lease.turn(), None);
+        assert_eq!(lease.take_change(), None);
         lease.hold(7, in_seconds(50));
         assert_eq!(
-            (lease.turn(), lease.turn()),
+            (lease.take_change(), lease.take_change()),
             (Some(LeaseChange::Held), None)
         );
         lease.lose();
         assert_eq!(
-            (lease.turn(), lease.turn()),
+            (lease.take_change(), lease.take_change()),
             (Some(LeaseChange::Fenced), None)
         );
     }

@@ -44,6 +44,7 @@ use crate::session::registrar::{Registrar, RegistrarChannels};
 use crate::session::{ExitReason, SessionKeeper};
 use crate::settings::{CLIENT_PATH, Settings, StartError};
 use crate::table::ConnectionTable;
+use crate::upstream::Upstream;
 use crate::{destinations, drain, removed_apps};
 
 /// Registrations and unregistrations that wait for the registrar.
@@ -60,7 +61,7 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_millis(600);
 const END_SESSION: Duration = Duration::from_millis(600);
 
 /// Interval at which gauges are updated.
-const SHOW_EVERY: Duration = Duration::from_secs(1);
+const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts gateways.
 #[derive(Debug)]
@@ -114,6 +115,7 @@ impl Gateway {
         kill: CancellationToken,
     ) -> Result<RunningGateway, StartError> {
         settings.check()?;
+
         let goim = match settings.goim.as_ref().and_then(|goim| goim.listen.as_ref()) {
             Some(address) => Some(Listener::bind_setting("--listen-goim", address).await?),
             None => None,
@@ -125,16 +127,17 @@ impl Gateway {
             api: Listener::bind_setting("--listen-api", &settings.listen_api).await?,
             peer: Listener::bind_setting("--listen-peer", &settings.listen_peer).await?,
         };
-        let (clients, api, peer) = (
-            listeners.clients.address(),
-            listeners.api.address(),
-            listeners.peer.address(),
-        );
+
+        let clients = listeners.clients.address();
+        let api = listeners.api.address();
+        let peer = listeners.peer.address();
         let addresses = advertised(&settings, clients, api, peer);
+
         let parts = Parts::build(settings, listeners, addresses, Threads::start(1, "lease")?);
         #[cfg(feature = "simulation")]
         let probe = parts.probe();
-        let readiness = parts.driver.entrance.readiness.clone();
+        let readiness = parts.driver.admission.readiness.clone();
+
         let mut life = JoinSet::new();
         life.spawn(parts.live(stop, kill));
         Ok(RunningGateway {
@@ -166,16 +169,23 @@ impl Listeners {
             .collect()
     }
 
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "each listener needs its own parts"
+    )]
     fn serve(
         self,
         tasks: &mut JoinSet<()>,
         native: &Arc<Native>,
-        (serving, pusher): (Arc<GatewayBackend>, Arc<Pusher>),
+        backend: Arc<GatewayBackend>,
+        pusher: Arc<Pusher>,
         deliveries: Arc<Deliveries>,
         me: Arc<Identity>,
         end: &CancellationToken,
     ) {
-        let (driver, settings) = (&native.driver, &native.driver.peers.settings);
+        let driver = &native.driver;
+        let settings = &native.driver.peers.settings;
+
         tasks.spawn(resume::report_late_broadcasts(
             Arc::clone(&driver.peers),
             end.clone(),
@@ -187,6 +197,7 @@ impl Listeners {
             deliveries,
             end.clone(),
         ));
+
         let of_api = settings
             .api
             .listener(&telemetry::process_name("gateway", &settings.id));
@@ -204,13 +215,15 @@ impl Listeners {
             idle_timeout: settings.api.listener.header_timeout,
             ..of_api.clone()
         };
+
         let (of_services, signed) =
-            api::routers(serving, settings.api.clone(), &settings.client_paths);
+            api::routers(backend, settings.api.clone(), &settings.client_paths);
         tasks.spawn(pusher::counts::keep_counting(
             Arc::clone(&pusher),
             end.clone(),
         ));
         tasks.spawn(serve(self.api, of_services, of_api, end.clone()));
+
         let mut of_clients = native::upgrade::router(Arc::clone(native))
             .merge(pusher::upgrade::router(pusher))
             .merge(signed);
@@ -243,6 +256,7 @@ fn advertised(
                 (!clients.ip().is_unspecified()).then(|| format!("ws://{clients}{CLIENT_PATH}"))
             }
         });
+
     GatewayAddresses {
         url: url.map(Into::into),
         api: or(&settings.advertise_api, api.to_string()),
@@ -253,7 +267,8 @@ fn advertised(
 
 /// Client for the directory.
 fn client_of(settings: &Settings, name: &str) -> Directory {
-    let (cluster, nodes) = (settings.cluster.clone(), settings.directory.clone());
+    let cluster = settings.cluster.clone();
+    let nodes = settings.directory.clone();
     Directory::with_tls(
         client::Settings {
             cluster,
@@ -271,7 +286,11 @@ async fn keep_resolving(directory: Directory, stop: CancellationToken) {
 }
 
 /// Request for a session. The session keeper sets the number of the attempt.
-fn asked_for(settings: &Settings, nonce: Arc<str>, addresses: GatewayAddresses) -> OpenSession {
+fn session_request(
+    settings: &Settings,
+    nonce: Arc<str>,
+    addresses: GatewayAddresses,
+) -> OpenSession {
     OpenSession {
         gateway: settings.id.as_str().into(),
         nonce,
@@ -301,13 +320,12 @@ fn serve_clients(tasks: &mut JoinSet<()>, native: &Native, end: impl Fn() -> Can
         following,
         ..
     } = native;
-    tasks.spawn(look_after(Arc::clone(driver), end()));
+
+    tasks.spawn(run_timers(Arc::clone(driver), end()));
     tasks.spawn(Arc::clone(authenticator).keep_keys(end()));
-    let (table, replica) = (
-        Arc::clone(driver.table()),
-        Arc::clone(&driver.peers.replica),
-    );
-    tasks.spawn(users::keep_telling(
+    let table = Arc::clone(driver.table());
+    let replica = Arc::clone(&driver.peers.replica);
+    tasks.spawn(users::notify_followers(
         Arc::clone(following),
         table,
         replica,
@@ -323,25 +341,14 @@ struct StopSignals {
     rest: CancellationToken,
 }
 
-pub(crate) fn deliveries(
-    PeerContext {
-        table,
-        lease,
-        replica,
-        common,
-        settings,
-        carrier,
-        ..
-    }: &PeerContext,
-) -> Arc<Deliveries> {
-    let (table, lease, replica) = (Arc::clone(table), Arc::clone(lease), Arc::clone(replica));
+pub(crate) fn deliveries(context: &PeerContext) -> Arc<Deliveries> {
     Arc::new(Deliveries::new(
-        table,
-        lease,
-        replica,
-        Arc::clone(common),
-        settings.peers.clone(),
-        Arc::clone(carrier),
+        Arc::clone(&context.table),
+        Arc::clone(&context.lease),
+        Arc::clone(&context.replica),
+        Arc::clone(&context.connection_context),
+        context.settings.peers.clone(),
+        Arc::clone(&context.carrier),
     ))
 }
 
@@ -368,10 +375,11 @@ pub(crate) fn backend(
         Arc::clone(&driver.peers.store),
         process,
     );
+
     Arc::new(GatewayBackend {
         settings: Arc::clone(&driver.peers.settings),
         directory: directory.clone(),
-        readiness: driver.entrance.readiness.clone(),
+        readiness: driver.admission.readiness.clone(),
         peers: Arc::clone(&driver.peers),
         router,
         nodes: NodeClients::new(directory.routes()),
@@ -382,22 +390,22 @@ pub(crate) fn backend(
 
 /// Passes the news of the directory on to the gateway's own connections, to its session streams,
 /// and to the clients that follow users or see members.
-fn pass_on(
-    ours: Arc<DirectoryEventHandler>,
+fn dispatch_news(
+    event_handler: Arc<DirectoryEventHandler>,
     following: Arc<UserFollowers>,
     pusher: Arc<Pusher>,
     carrier: Arc<Carrier>,
 ) -> impl Fn(WatchNews<'_>) + Send + Sync {
     move |news| match news {
         WatchNews::Changes(revision, events) => {
-            ours.watched(events);
+            event_handler.watched(events);
             carrier.watched(events);
             following.watched(revision, events);
         }
         WatchNews::Members(members, changes) => pusher.presence.update(members, changes),
         WatchNews::Gap => {
-            following.missed_some();
-            ours.missed_some();
+            following.note_watch_gap();
+            event_handler.note_watch_gap();
         }
     }
 }
@@ -423,13 +431,17 @@ impl Parts {
         let name = format!("gateway {}", settings.id);
         let directory = client_of(&settings, &name);
         let metrics = GatewayMetrics::new(&settings.id);
-        let (table, lease) = (Arc::<ConnectionTable>::default(), Arc::<Lease>::default());
+
+        let table = Arc::<ConnectionTable>::default();
+        let lease = Arc::<Lease>::default();
         let replica = Arc::new(Replica::new(
             metrics.clone(),
             settings.replica,
             directory.clone(),
         ));
-        let (destinations, nodes) = (&settings.api.destinations, &settings.directory);
+
+        let destinations = &settings.api.destinations;
+        let nodes = &settings.directory;
         settings.api.key_memory = settings.peers.remembered_for;
         settings.api.destinations = destinations::outside_cluster(
             destinations,
@@ -439,6 +451,7 @@ impl Parts {
             &replica,
         );
         let settings = Arc::new(settings);
+
         let (commands, commands_out) = mpsc::channel(COMMANDS_MAX);
         let queries =
             QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
@@ -452,35 +465,38 @@ impl Parts {
             queries,
             peer,
         ));
+
         let driver = Arc::new(Driver::new(Arc::clone(&peers)));
         let authenticator = Arc::new(Authenticator::new(
             &settings,
             Arc::clone(&replica),
             metrics.clone(),
         ));
-        let ours = Arc::new(DirectoryEventHandler::new(
+
+        let event_handler = Arc::new(DirectoryEventHandler::new(
             Arc::clone(&table),
             Arc::clone(&lease),
             driver.peers.commands.clone(),
         ));
-        let ((session, session_out), (fenced, fenced_out)) =
-            (watch::channel(None), watch::channel(0));
+        let (session, session_out) = watch::channel(None);
+        let (fenced, fenced_out) = watch::channel(0);
         let keeper = SessionKeeper {
             ask: directory.for_leases(settings.lease * 3 / 10),
             lease: Arc::clone(&lease),
             table: Arc::clone(&table),
-            ours: Arc::clone(&ours),
+            event_handler: Arc::clone(&event_handler),
             metrics: metrics.clone(),
             exclusive: settings.may_be_exclusive(),
-            open: asked_for(&settings, Arc::clone(&nonce), addresses),
+            open: session_request(&settings, Arc::clone(&nonce), addresses),
             taken_wait: settings.lease + settings.taken_slack,
             lost_grace: settings.lease_lost_grace,
             session,
             fenced: fenced_out,
             no_quorum: Arc::new(Mutex::new(None)),
-            obstacles: Arc::clone(&driver.entrance.readiness.obstacles),
+            obstacles: Arc::clone(&driver.admission.readiness.obstacles),
             on_renewal: replica.renewal_observer(),
         };
+
         let channels = RegistrarChannels {
             commands: commands_out,
             session: session_out,
@@ -493,16 +509,18 @@ impl Parts {
             settings.policy,
             channels,
         );
+
         let deliveries = deliveries(&peers);
-        let serving = backend(&driver, &directory, &deliveries, &name, &nonce);
-        let native = Native::new(&driver, authenticator, serving.clone());
-        let pusher = Pusher::new(&driver, &native.following, serving.clone());
-        let news = pass_on(
-            ours,
+        let backend = backend(&driver, &directory, &deliveries, &name, &nonce);
+        let native = Native::new(&driver, authenticator, backend.clone());
+        let pusher = Pusher::new(&driver, &native.following, backend.clone());
+        let news = dispatch_news(
+            event_handler,
             Arc::clone(&native.following),
             Arc::clone(&pusher),
             Arc::clone(&peers.carrier),
         );
+
         let ends = StopSignals::default();
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
@@ -525,7 +543,9 @@ impl Parts {
             Arc::clone(&deliveries.sockets),
             rest(),
         ));
-        let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
+
+        let cluster = settings.cluster.clone();
+        let tls = settings.tls.clone();
         let me = Arc::new(Identity {
             cluster,
             name,
@@ -533,13 +553,9 @@ impl Parts {
             tls,
         });
         listeners.serve(
-            &mut tasks,
-            &native,
-            (serving, pusher),
-            deliveries,
-            me,
-            &ends.rest,
+            &mut tasks, &native, backend, pusher, deliveries, me, &ends.rest,
         );
+
         Self {
             driver,
             directory,
@@ -581,6 +597,7 @@ impl Parts {
         } = self;
         let _sockets = [&driver.tasks, &driver.peers.carrier.tasks]
             .map(|tasks| AbortOnDrop(Arc::clone(tasks)));
+
         tasks.spawn(follow_mark(
             Arc::clone(&driver),
             stop.clone(),
@@ -588,6 +605,7 @@ impl Parts {
         ));
         let mut session = JoinSet::new();
         session.spawn_on(keeper.run(ends.session.clone()), &threads.handle());
+
         let broken = tokio::select! {
             () = stop.cancelled() => None,
             () = kill.cancelled() => None,
@@ -597,6 +615,7 @@ impl Parts {
                 Err(ExitReason::Broken(format!("a part of the gateway broke: {why}")))
             }),
         };
+
         // These two deadlines limit every wait from here on.
         let drained_by = Deadline::after(driver.peers.settings.drain);
         let ended_by = drained_by.extended(AFTER_DRAIN);
@@ -615,9 +634,11 @@ impl Parts {
         if in_order.is_none() {
             close_remaining(&driver).await;
         }
+
         driver.tasks.shutdown().await;
         ends.rest.cancel();
         session.shutdown().await;
+
         let requests = async { while tasks.join_next().await.is_some() {} };
         tokio::select! {
             () = kill.cancelled() => {}
@@ -639,16 +660,18 @@ async fn end_in_order(
     let plan = driver
         .peers
         .settings
-        .drain_plan(driver.entrance.connection_limit.taken());
+        .drain_plan(driver.admission.connection_limit.taken());
     let announced = async {
         drain::announce(driver, directory, plan.clone()).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         () = announced => {}
-        _ = drain::send_away_for_good(driver, &plan, drained_by) => {}
+        _ = drain::drain_for_shutdown(driver, &plan, drained_by) => {}
     }
+
     close_remaining(driver).await;
+
     ends.session.cancel();
     let ended = Deadline::after(END_SESSION)
         .limit(session.join_next())
@@ -664,10 +687,10 @@ async fn end_in_order(
 /// Closes the remaining clients. The caller aborts sockets that do not take the last frames in
 /// time.
 async fn close_remaining(driver: &Driver) {
-    driver.entrance.close_all(CloseCode::Restart);
+    driver.admission.close_all(CloseCode::Restart);
     let _ = Deadline::after(GOODBYE_TIMEOUT)
         .limit(async {
-            driver.entrance.connection_limit.all_left().await;
+            driver.admission.connection_limit.all_closed().await;
             if let Some(upstream) = &driver.upstream {
                 upstream.settled().await;
             }
@@ -692,53 +715,53 @@ fn settle(ended: Result<Result<(), ExitReason>, JoinError>) -> Result<(), ExitRe
 }
 
 /// Turns the timer wheel, forgets expired detached clients and updates gauges, until `stop`.
-pub(super) async fn look_after(driver: Arc<Driver>, stop: CancellationToken) {
+pub(super) async fn run_timers(driver: Arc<Driver>, stop: CancellationToken) {
     let mut ticks = interval(driver.wheel.tick());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut shown = Instant::now();
+
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         driver.wheel.turn(driver.now_ms());
         driver.table().expire_detached(driver.now_ms());
         driver.peers.hand_overs.expire(driver.now_ms());
-        if shown.elapsed() >= SHOW_EVERY {
+
+        if shown.elapsed() >= GAUGE_INTERVAL {
             shown = Instant::now();
-            let (settings, is_ready) = (
-                &driver.peers.settings,
-                driver.entrance.readiness.wants_clients().is_ok(),
-            );
-            driver.metrics().state(
-                is_ready,
-                &settings.cluster,
-                driver.replica().directory().cluster_id(),
-            );
-            driver.metrics().connections(
-                driver.entrance.connection_limit.taken(),
-                settings.clients.connections_max,
-            );
-            driver
-                .metrics()
-                .queued_bytes(driver.peers.common.outbox_bytes());
-            driver.metrics().pending(driver.peers.common.pending());
-            driver.metrics().detached(
-                driver.table().detached().len(),
-                driver.peers.common.replay_bytes(),
-            );
-            driver.metrics().upstream_waiting(
-                driver
-                    .upstream
-                    .as_ref()
-                    .map_or(0, |upstream| upstream.waiting()),
-            );
-            driver
-                .metrics()
-                .draining(driver.table().draining.is_draining());
-            driver
-                .metrics()
-                .subscriptions(driver.table().subscriptions().figures());
-            driver.replica().show_figures();
+            update_gauges(&driver);
             driver.peers.event_cache.lock().expire(driver.now_ms());
         }
     }
+}
+
+fn update_gauges(driver: &Driver) {
+    let PeerContext {
+        settings,
+        connection_context,
+        table,
+        replica,
+        ..
+    } = &*driver.peers;
+    let metrics = driver.metrics();
+
+    let is_ready = driver.admission.readiness.wants_clients().is_ok();
+    metrics.state(
+        is_ready,
+        &settings.cluster,
+        replica.directory().cluster_id(),
+    );
+
+    let open = driver.admission.connection_limit.taken();
+    metrics.connections(open, settings.clients.connections_max);
+    metrics.queued_bytes(connection_context.outbox_bytes());
+    metrics.pending(connection_context.pending());
+    metrics.detached(table.detached().len(), connection_context.replay_bytes());
+
+    metrics.upstream_waiting(driver.upstream.as_deref().map_or(0, Upstream::waiting));
+    metrics.draining(table.draining.is_draining());
+
+    let (topics, subscriptions) = table.subscriptions().totals();
+    metrics.subscriptions(topics, subscriptions);
+    replica.update_gauges();
 }
 
 #[cfg(test)]

@@ -79,6 +79,7 @@ impl GatewayMetrics {
         let target = |s: &'static str| counter!("switchboard_push_targets_total", "process" => p(), "status" => s);
         let lookups = |r: &'static str| counter!("switchboard_cache_lookups_total", "process" => p(), "result" => r);
         let reads = |k: &'static str| counter!("switchboard_gateway_stream_reads_total", "process" => p(), "kind" => k);
+
         let metrics = Self(Arc::new(Handles {
             process: p(),
             connections: gauge!("switchboard_gateway_connections", "process" => p()),
@@ -119,9 +120,10 @@ impl GatewayMetrics {
             page_reads: reads("page"),
             recovered: counter!("switchboard_gateway_recovered_messages_total", "process" => p()),
         }));
-        ["websocket", "sse"]
-            .into_iter()
-            .for_each(|transport| metrics.transport_connections(transport, 0));
+
+        for transport in ["websocket", "sse"] {
+            metrics.transport_connections(transport, 0);
+        }
         metrics
     }
 
@@ -180,7 +182,7 @@ impl GatewayMetrics {
     }
 
     /// Sets the number of topics with subscribers on this gateway, and the number of subscriptions.
-    pub(super) fn subscriptions(&self, (topics, subscriptions): (usize, usize)) {
+    pub(super) fn subscriptions(&self, topics: usize, subscriptions: usize) {
         self.0.topics.set(topics as f64);
         self.0.subscriptions.set(subscriptions as f64);
     }
@@ -204,6 +206,7 @@ impl GatewayMetrics {
             // All others had a socket: its close code counts the limit.
             _ => {}
         }
+
         let process = Arc::clone(&self.0.process);
         counter!("switchboard_gateway_connects_total", "process" => process, "result" => result)
             .increment(1);
@@ -221,6 +224,7 @@ impl GatewayMetrics {
         if let Some(limit) = limit_of(code) {
             self.limit_exceeded(limit);
         }
+
         let process = Arc::clone(&self.0.process);
         counter!("switchboard_gateway_disconnects_total", "process" => process, "code" => code.to_string())
             .increment(1);
@@ -260,11 +264,10 @@ impl GatewayMetrics {
     /// Counts a read of the message store: a page of a stream, or its bounds.
     pub(super) fn stream_read(&self, is_page: bool) {
         if is_page {
-            &self.0.page_reads
+            self.0.page_reads.increment(1);
         } else {
-            &self.0.bounds_reads
+            self.0.bounds_reads.increment(1);
         }
-        .increment(1);
     }
 
     /// Counts messages that a client gets from the store.

@@ -49,23 +49,20 @@ impl Probe {
             .into_iter()
             .filter(|handle| !handle.is_stopped() && !handle.is_ending() && handle.is_served())
             .filter_map(|handle| {
-                let bound = handle.grant()?;
+                let grant = handle.grant()?;
                 let id = ConnectionId {
-                    epoch: bound.epoch,
+                    epoch: grant.epoch,
                     serial: handle.serial(),
                 };
-                let (user, device) = (
-                    Arc::clone(&handle.client.user),
-                    Arc::clone(&handle.client.device),
-                );
                 Some(ServedConnection {
                     id,
-                    user,
-                    device,
-                    granted: bound.granted,
+                    user: Arc::clone(&handle.client.user),
+                    device: Arc::clone(&handle.client.device),
+                    granted: grant.granted,
                 })
             })
             .collect();
+
         served.sort_unstable_by_key(|served| served.id);
         served
     }

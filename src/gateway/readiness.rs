@@ -98,6 +98,7 @@ impl Readiness {
         if is_marked || self.table.draining.is_draining() {
             return Err(NotReady::Draining);
         }
+
         if self.lease.epoch().is_none() {
             return Err(NotReady::NoSession);
         }
@@ -128,6 +129,7 @@ impl Readiness {
         if let Some(unreachable) = self.unreachable() {
             return unreachable;
         }
+
         match self.obstacles.latest() {
             Some(Obstacle::Taken(epoch)) => {
                 let id = &self.settings.id;
@@ -148,6 +150,7 @@ impl Readiness {
             }
             None => return String::from("it asks the directory for one"),
         }
+
         let (why, fix) = match self.directory().cluster_id() {
             Some(_) => {
                 let fix = "a majority of its voters must run and reach each other, see `switchboard status`";
@@ -159,6 +162,7 @@ impl Readiness {
                 ("the cluster is not founded yet", fix)
             }
         };
+
         let reached = self
             .directory()
             .trouble()

@@ -49,26 +49,29 @@ pub(crate) async fn enforce(
         let is_over = |id: &str| {
             before.get(id).is_some() && !next(id).is_some_and(|next| next.settings.enabled)
         };
-        if before.iter().any(|app| is_over(&app.id)) {
-            let why = CloseReason::because(
-                CloseCode::Unauthorized,
-                String::from("the app was removed or disabled"),
-            );
-            for handle in context.table.all() {
-                if scope::split(&handle.client.user).0.is_some_and(is_over) {
-                    handle.close(why.clone());
-                }
-            }
-            for serial in context.table.detached().end_apps(is_over) {
-                context.table.subscriptions().leave(serial);
-            }
-            context.event_cache.lock().retain(|id| next(id).is_some());
-            sockets.retain_apps(|id| next(id).is_some());
-            app_metrics::retain(
-                &telemetry::process_name("gateway", &context.settings.id),
-                |id| next(id).is_some(),
-            );
+        if !before.iter().any(|app| is_over(&app.id)) {
+            continue;
         }
+
+        let why = CloseReason::because(
+            CloseCode::Unauthorized,
+            String::from("the app was removed or disabled"),
+        );
+        for handle in context.table.all() {
+            if scope::split(&handle.client.user).0.is_some_and(is_over) {
+                handle.close(why.clone());
+            }
+        }
+        for serial in context.table.detached().end_apps(is_over) {
+            context.table.subscriptions().leave(serial);
+        }
+
+        context.event_cache.lock().retain(|id| next(id).is_some());
+        sockets.retain_apps(|id| next(id).is_some());
+        app_metrics::retain(
+            &telemetry::process_name("gateway", &context.settings.id),
+            |id| next(id).is_some(),
+        );
     }
 }
 

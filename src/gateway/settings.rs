@@ -97,7 +97,7 @@ pub struct Settings {
     pub proxies: Proxies,
     /// Limits of services.
     pub api: ApiLimits,
-    /// Credentials for streams to and from other processes, `--cluster-secret-file`.
+    /// Credentials for links to and from other processes, `--cluster-secret-file`.
     pub tls: Option<Arc<PeerTls>>,
     /// Engine of the message store, `--message-store`.
     pub message_store: StoreEngine,
@@ -254,13 +254,13 @@ pub struct RegistrarLimits {
 /// Limits of deliveries from other processes.
 #[derive(Debug, Clone)]
 pub struct PeerLimits {
-    /// Streams from other processes. A cluster has far fewer processes.
+    /// Links from other processes. A cluster has far fewer processes.
     pub streams_max: usize,
-    /// Deliveries of one stream that wait for sockets. With that many the gateway does not read the
-    /// stream.
+    /// Deliveries of one link that wait for sockets. With that many the gateway does not read the
+    /// link.
     pub deliveries_max: usize,
-    /// Requests of one stream that are being answered. With that many the gateway does not read the
-    /// stream. Calls and waits for changes of subscribers do not count.
+    /// Requests of one link that are being answered. With that many the gateway does not read the
+    /// link. Calls and waits for changes of subscribers do not count.
     pub questions_max: usize,
     /// Longest wait for the replica to reach the revision at which targets were resolved.
     pub reach: Duration,
@@ -394,6 +394,7 @@ impl Settings {
     /// The first invalid setting, as a sentence for the operator.
     pub fn check(&self) -> Result<(), StartError> {
         let refuse = |why: String| Err(StartError::Setting(why));
+
         if !is_name(&self.id) {
             return refuse(format!(
                 "--id {:?} is no gateway id: it has 1 to 128 bytes without control characters, such as gw-1",
@@ -410,6 +411,7 @@ impl Settings {
                 "--max is at least 1, not 0: a user needs at least one connection",
             ));
         }
+
         if self.pusher_only
             && (self.goim.is_some() || self.asks_who_clients_are() || !self.client_paths.is_empty())
         {
@@ -424,6 +426,7 @@ impl Settings {
                  or serve them by other gateways",
             ));
         }
+
         if !LEASES.contains(&self.lease) {
             return refuse(format!(
                 "--lease is {:?} to {:?}, not {:?}",

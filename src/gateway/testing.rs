@@ -11,7 +11,7 @@ use switchboard_directory::{
 use switchboard_wire::peer::{Answer, Failure, FoundUsers};
 use switchboard_wire::request::DirectoryRequest;
 
-use crate::session::asking::DirectoryClient;
+use crate::session::directory_client::DirectoryClient;
 use crate::session::directory_events::DirectoryEventHandler;
 
 /// In-memory directory. Requests take effect in the order of their first polls, unless one fails.
@@ -74,8 +74,8 @@ impl TestDirectory {
     }
 
     /// Reports all later changes to this handler at once.
-    pub(super) fn watched_by(&self, ours: Option<Arc<DirectoryEventHandler>>) {
-        self.state().watcher = ours;
+    pub(super) fn watched_by(&self, event_handler: Option<Arc<DirectoryEventHandler>>) {
+        self.state().watcher = event_handler;
     }
 
     pub(super) fn open_session(&self, attempt: u64) -> Epoch {
@@ -164,8 +164,10 @@ impl State {
             at_ms: 0,
             commands: vec![command],
         };
+
         let mut applied = self.directory.apply(revision, &entry);
         self.directory.check_invariants().unwrap();
+
         if let Some(watcher) = &self.watcher {
             watcher.watched(&applied.events);
         }
@@ -211,9 +213,11 @@ impl State {
         if self.rng.u8(0..100) >= self.trouble {
             return (Ok(self.batch(batch)), delay);
         }
+
         if let Some(late) = self.late.pop() {
             let _ = self.batch(late);
         }
+
         let failure = match self.rng.u8(0..6) {
             0 => Failure::NotLeader { leader: None },
             1 => Failure::NoQuorum,
@@ -238,6 +242,7 @@ impl DirectoryClient for TestDirectory {
         if let Ok(Answer::Batch(Err(BatchRefused::TooOld { .. }))) = &result {
             panic!("a batch was repeated whose outcome must have been known");
         }
+
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }

@@ -25,7 +25,8 @@ fn settings() -> Settings {
 
 #[tokio::test]
 async fn without_a_directory_a_gateway_is_up_but_not_ready_and_stops_when_told() {
-    let (stop, kill) = (CancellationToken::new(), CancellationToken::new());
+    let stop = CancellationToken::new();
+    let kill = CancellationToken::new();
     let running = Gateway::start(settings(), stop.clone(), kill)
         .await
         .unwrap();
@@ -79,7 +80,8 @@ async fn without_a_directory_a_gateway_is_up_but_not_ready_and_stops_when_told()
 
 #[tokio::test]
 async fn a_gateway_ends_at_once_when_it_is_killed() {
-    let (stop, kill) = (CancellationToken::new(), CancellationToken::new());
+    let stop = CancellationToken::new();
+    let kill = CancellationToken::new();
     let running = Gateway::start(settings(), stop, kill.clone())
         .await
         .unwrap();

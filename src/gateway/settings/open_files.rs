@@ -8,7 +8,7 @@ use switchboard_runtime::net::{FileReserve, FileShare, file_shortage};
 
 use super::{ClientLimits, Settings};
 
-/// Files that a gateway needs besides the sockets that have limits: its log, and its own streams to
+/// Files that a gateway needs besides the sockets that have limits: its log, and its own links to
 /// other processes.
 const FILES_OF_ITS_OWN: usize = 256;
 
@@ -75,6 +75,7 @@ impl Settings {
             .min((files_max / 8).max(FILES_OF_ITS_OWN))
             .min(files_max / 2);
         let own = own_max.min(kept / 4);
+
         let default = ClientLimits::default();
         let if_set = |value, default| (value != default).then_some(value);
         let mut clients = Allotment::new(
@@ -114,19 +115,16 @@ impl Settings {
         self.clients.connections_max = clients_max;
         self.clients.handshakes_max = handshakes.reserved;
 
-        let mut shortages = Vec::new();
-        shortages.extend(file_shortage(
-            "connections-max",
-            "clients",
-            clients.wanted,
-            clients_max,
-        ));
-        shortages.extend(file_shortage(
-            "handshakes-max",
-            "handshakes",
-            handshakes.wanted,
-            handshakes.reserved,
-        ));
+        let shortages = [
+            file_shortage("connections-max", "clients", clients.wanted, clients_max),
+            file_shortage(
+                "handshakes-max",
+                "handshakes",
+                handshakes.wanted,
+                handshakes.reserved,
+            ),
+        ];
+        let mut shortages: Vec<_> = shortages.into_iter().flatten().collect();
         shortages.extend(self.api.fit(api.reserved + spare));
 
         let beside_clients = api.reserved + spare - (clients_max - clients.reserved);
