@@ -3,7 +3,7 @@
 use clap::Args;
 use switchboard_wire::http::{AuditEntry, AuditList, InApp};
 
-use super::completion::Name;
+use super::completion::NameKind;
 use super::http::{ApiClient, query};
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError};
@@ -12,7 +12,7 @@ use super::{ApiOptions, CommandError};
 #[derive(Debug, Clone, Args)]
 pub struct AuditArgs {
     /// Only requests with the key of this name
-    #[arg(long, value_name = "NAME", add = Name::Key)]
+    #[arg(long, value_name = "NAME", add = NameKind::Key)]
     pub by: Option<String>,
     /// Only requests about this user
     #[arg(long)]
@@ -37,6 +37,7 @@ pub(super) async fn run(args: &AuditArgs) -> Result<(), CommandError> {
         cursor,
         api,
     } = args;
+
     let limit = limit.to_string();
     let query = query(&[
         ("limit", Some(limit.as_str())),
@@ -48,32 +49,37 @@ pub(super) async fn run(args: &AuditArgs) -> Result<(), CommandError> {
         .get(&format!("/v1/audit{query}"))
         .await?;
     api.output.body(&answer.body)?;
+
     let list: AuditList<InApp<AuditEntry>> = print::body("audit", &answer)?;
-    if api.output.is_text() {
-        let columns = ["at", "key", "from", "process", "action", "target", "status"];
-        let mut table = api.output.table(&columns, &["request"]);
-        for InApp { app, value: entry } in list.entries {
-            let target = app
-                .map(|app| format!("{app}/{}", entry.target))
-                .unwrap_or(entry.target);
-            let (key, status) = (or_none(entry.key), entry.status.to_string());
-            table.row(
-                [
-                    entry.at,
-                    key,
-                    entry.from,
-                    entry.process,
-                    entry.action,
-                    target,
-                    status,
-                ],
-                [entry.request_id],
-            );
-        }
-        table.show()?;
-        if let Some(cursor) = list.next_cursor {
-            print::note(&format!("there are more: --cursor {cursor}"));
-        }
+    if !api.output.is_text() {
+        return Ok(());
+    }
+
+    let columns = ["at", "key", "from", "process", "action", "target", "status"];
+    let mut table = api.output.table(&columns, &["request"]);
+    for InApp { app, value: entry } in list.entries {
+        let target = app
+            .map(|app| format!("{app}/{}", entry.target))
+            .unwrap_or(entry.target);
+        let key = or_none(entry.key);
+        let status = entry.status.to_string();
+        table.row(
+            [
+                entry.at,
+                key,
+                entry.from,
+                entry.process,
+                entry.action,
+                target,
+                status,
+            ],
+            [entry.request_id],
+        );
+    }
+    table.show()?;
+
+    if let Some(cursor) = list.next_cursor {
+        print::note(&format!("there are more: --cursor {cursor}"));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 use serde::Serialize;
-use switchboard_runtime::net::http::ResponseStream;
+use switchboard_runtime::net::http::{ClientError, ResponseStream};
 use switchboard_runtime::threads;
 use tokio::runtime::Handle;
 
@@ -18,7 +18,7 @@ use super::{CommandError, Exit, OutputOptions, print};
 const PROGRESS_BYTES: u64 = 4 << 20;
 
 /// Whether a path stands for standard input or output. A file of that name is `./-`.
-pub(super) fn is_stream(path: &Path) -> bool {
+pub(super) fn is_stdio(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
@@ -33,6 +33,7 @@ pub(super) fn stdin() -> Result<StdinLock<'static>, CommandError> {
         let why = "standard input is empty; redirect it from a backup. kubectl and docker pass it on only with -i";
         return Err(CommandError::new(Exit::Failed, why));
     }
+
     Ok(stdin)
 }
 
@@ -47,31 +48,36 @@ impl<'a> Destination<'a> {
     /// Checks the place before any work is done.
     pub(super) fn new(path: &'a Path, overwrite: bool) -> Result<Self, CommandError> {
         let destination = Self { path, overwrite };
-        match is_stream(path) {
-            true if io::stdout().is_terminal() => Err(CommandError::new(
-                Exit::Usage,
-                "standard output is a terminal, which would damage a backup; redirect it to a file, and leave out -t of \
-                 `kubectl exec` or `docker exec`",
-            )),
-            false
-                if path
-                    .metadata()
-                    .is_ok_and(|found| !found.is_file() && !found.is_dir()) =>
-            {
-                Err(CommandError::new(
+
+        if is_stdio(path) {
+            if io::stdout().is_terminal() {
+                return Err(CommandError::new(
                     Exit::Usage,
-                    format!(
-                        "{} is no regular file; give - as FILE, and redirect standard output",
-                        path.display()
-                    ),
-                ))
+                    "standard output is a terminal, which would damage a backup; redirect it to a file, and leave out -t of \
+                     `kubectl exec` or `docker exec`",
+                ));
             }
-            false if !overwrite && path.exists() => Err(destination.exists()),
-            _ => Ok(destination),
+            return Ok(destination);
         }
+
+        let is_special = path
+            .metadata()
+            .is_ok_and(|found| !found.is_file() && !found.is_dir());
+        if is_special {
+            let why = format!(
+                "{} is no regular file; give - as FILE, and redirect standard output",
+                path.display()
+            );
+            return Err(CommandError::new(Exit::Usage, why));
+        }
+        if !overwrite && path.exists() {
+            return Err(destination.already_exists());
+        }
+
+        Ok(destination)
     }
 
-    fn exists(self) -> CommandError {
+    fn already_exists(self) -> CommandError {
         CommandError::new(
             Exit::Usage,
             format!("{} exists; --overwrite replaces it", self.path.display()),
@@ -82,9 +88,10 @@ impl<'a> Destination<'a> {
     pub(super) fn unwritable(self, error: &io::Error) -> CommandError {
         let advice =
             "give a file in a directory that exists, has room and may be written by this user";
-        let message = match is_stream(self.path) {
-            true => format!("standard output: {error}; the backup is incomplete"),
-            false => format!("{}: {error}; {advice}", self.path.display()),
+        let message = if is_stdio(self.path) {
+            format!("standard output: {error}; the backup is incomplete")
+        } else {
+            format!("{}: {error}; {advice}", self.path.display())
         };
         CommandError::new(Exit::Failed, message)
     }
@@ -95,43 +102,41 @@ impl<'a> Destination<'a> {
         fill: impl AsyncFnOnce(File) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let unwritable = |error: io::Error| self.unwritable(&error);
-        if is_stream(self.path) {
-            let stdout = File::from(
-                io::stdout()
-                    .as_fd()
-                    .try_clone_to_owned()
-                    .map_err(unwritable)?,
-            );
+
+        if is_stdio(self.path) {
+            let stdout = io::stdout().as_fd().try_clone_to_owned();
+            let stdout = File::from(stdout.map_err(unwritable)?);
             let filled = fill(stdout.try_clone().map_err(unwritable)?).await?;
-            let synced = stdout.metadata().and_then(|file| {
-                if file.is_file() {
-                    stdout.sync_all()
-                } else {
-                    Ok(())
-                }
-            });
-            return synced.map(|()| filled).map_err(unwritable);
+            if stdout.metadata().map_err(unwritable)?.is_file() {
+                stdout.sync_all().map_err(unwritable)?;
+            }
+            return Ok(filled);
         }
+
         let dir = self
             .path
             .parent()
             .filter(|dir| !dir.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
-        let aside = tempfile::Builder::new()
+        let temporary = tempfile::Builder::new()
             .prefix(".switchboard-backup-")
             .tempfile_in(dir)
             .map_err(unwritable)?;
-        let filled = fill(aside.as_file().try_clone().map_err(unwritable)?).await?;
-        aside.as_file().sync_all().map_err(unwritable)?;
+
+        let filled = fill(temporary.as_file().try_clone().map_err(unwritable)?).await?;
+        temporary.as_file().sync_all().map_err(unwritable)?;
+
         let kept = if self.overwrite {
-            aside.persist(self.path)
+            temporary.persist(self.path)
         } else {
-            aside.persist_noclobber(self.path)
+            temporary.persist_noclobber(self.path)
         };
         kept.map_err(|error| match error.error.kind() {
-            io::ErrorKind::AlreadyExists => self.exists(),
+            io::ErrorKind::AlreadyExists => self.already_exists(),
             _ => unwritable(error.error),
         })?;
+
+        // The new name is durable only after a flush of its directory.
         File::open(dir)
             .and_then(|dir| dir.sync_all())
             .map_err(unwritable)?;
@@ -142,30 +147,33 @@ impl<'a> Destination<'a> {
     /// that, and the length.
     pub(super) async fn download<T: Send + 'static>(
         self,
-        (from, stream): (&str, ResponseStream),
+        from: &str,
+        stream: ResponseStream,
         verify: fn(&mut dyn Read) -> io::Result<T>,
     ) -> Result<(T, u64), CommandError> {
         let total = stream
             .headers
             .get("content-length")
             .and_then(|length| length.to_str().ok()?.parse().ok());
-        let (runtime, unread) = (Handle::current(), Bytes::new());
+        let runtime = Handle::current();
+
         self.write(async |to| {
             let mut transfer = Transfer {
                 stream,
                 runtime,
                 to,
-                unread,
+                unread: Bytes::new(),
                 bytes: 0,
                 shown: 0,
                 total,
                 failure: None,
             };
             let copy = move || {
-                (
-                    verify(&mut transfer).and_then(|found| transfer.finish().map(|()| found)),
-                    transfer,
-                )
+                let verified = verify(&mut transfer).and_then(|found| {
+                    transfer.finish()?;
+                    Ok(found)
+                });
+                (verified, transfer)
             };
             let (
                 verified,
@@ -176,9 +184,12 @@ impl<'a> Destination<'a> {
                     ..
                 },
             ) = threads::apart(copy).await.expect("a copy does not panic");
+
+            // Ends the line of the progress display.
             if shown > 0 {
                 print::note("");
             }
+
             let failed = |why| {
                 CommandError::new(
                     Exit::Failed,
@@ -203,16 +214,19 @@ impl<'a> Destination<'a> {
         value: &impl Serialize,
         output: OutputOptions,
     ) -> Result<(), CommandError> {
-        match (is_stream(self.path), output.is_text()) {
-            (false, true) => {
-                return print::line(format!("{}: {facts}", self.path.display()).as_bytes());
-            }
-            (false, false) => return output.value(value),
-            (true, true) => print::note(&format!("standard output: {facts}")),
+        if !is_stdio(self.path) {
+            return if output.is_text() {
+                print::line(format!("{}: {facts}", self.path.display()).as_bytes())
+            } else {
+                output.value(value)
+            };
+        }
+
+        if output.is_text() {
+            print::note(&format!("standard output: {facts}"));
+        } else {
             // JSON is YAML, too.
-            (true, false) => {
-                print::note(&serde_json::to_string(value).expect("the name of the file is text"))
-            }
+            print::note(&serde_json::to_string(value).expect("the name of the file is text"));
         }
         Ok(())
     }
@@ -220,7 +234,7 @@ impl<'a> Destination<'a> {
 
 /// Reason why a transfer ended early.
 enum Failure {
-    Receive(String),
+    Receive(ClientError),
     Write(io::Error),
 }
 
@@ -246,11 +260,13 @@ impl Transfer {
         let part = self
             .runtime
             .block_on(self.stream.chunk())
-            .map_err(|error| Failure::Receive(error.to_string()))?;
+            .map_err(Failure::Receive)?;
         let Some(part) = part else { return Ok(false) };
+
         self.to.write_all(&part).map_err(Failure::Write)?;
         self.bytes += part.len() as u64;
         self.unread = part;
+
         if self.bytes - self.shown >= PROGRESS_BYTES && io::stderr().is_terminal() {
             self.shown = self.bytes;
             let share = self
@@ -283,7 +299,13 @@ impl Transfer {
 
 impl Read for Transfer {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.unread.is_empty() && self.receive().map_err(|failure| self.fail(failure))? {}
+        while self.unread.is_empty() {
+            let has_part = self.receive().map_err(|failure| self.fail(failure))?;
+            if !has_part {
+                break;
+            }
+        }
+
         let length = into.len().min(self.unread.len());
         self.unread.copy_to_slice(&mut into[..length]);
         Ok(length)

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_wire::http::{BanAnswer, BanBody, BanList};
 
-use super::http::{ApiClient, WITHIN, encoded, query};
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded, query};
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, kick, times};
 
@@ -89,17 +88,12 @@ pub(super) async fn run(args: &BansArgs) -> Result<(), CommandError> {
             reason,
             api,
         }) => {
-            let until = lasts.map(times::from_now).or_else(|| until.clone());
-            add(
-                user,
-                BanBody {
-                    until,
-                    reason: reason.clone(),
-                    timeout_ms: None,
-                },
-                api,
-            )
-            .await
+            let ban = BanBody {
+                until: lasts.map(times::from_now).or_else(|| until.clone()),
+                reason: reason.clone(),
+                timeout_ms: None,
+            };
+            add(user, ban, api).await
         }
         Some(BansVerb::Remove { user, api }) => remove(user, api).await,
     }
@@ -114,26 +108,30 @@ async fn list(ListBansArgs { limit, cursor, api }: &ListBansArgs) -> Result<(), 
         .get(&format!("/v1/bans{query}"))
         .await?;
     api.output.body(&answer.body)?;
+
     let list: BanList = print::body("bans list", &answer)?;
-    if api.output.is_text() {
-        let mut table = api
-            .output
-            .table(&["user", "until", "since revision", "reason"], &[]);
-        for ban in list.bans {
-            table.row(
-                [
-                    ban.user,
-                    or_none(ban.until),
-                    ban.revision.to_string(),
-                    or_none(ban.reason),
-                ],
-                [],
-            );
-        }
-        table.show()?;
-        if let Some(cursor) = list.next_cursor {
-            print::note(&format!("there are more: --cursor {cursor}"));
-        }
+    if !api.output.is_text() {
+        return Ok(());
+    }
+
+    let mut table = api
+        .output
+        .table(&["user", "until", "since revision", "reason"], &[]);
+    for ban in list.bans {
+        table.row(
+            [
+                ban.user,
+                or_none(ban.until),
+                ban.revision.to_string(),
+                or_none(ban.reason),
+            ],
+            [],
+        );
+    }
+    table.show()?;
+
+    if let Some(cursor) = list.next_cursor {
+        print::note(&format!("there are more: --cursor {cursor}"));
     }
     Ok(())
 }
@@ -142,9 +140,10 @@ async fn add(user: &str, ban: BanBody, api: &ApiOptions) -> Result<(), CommandEr
     let body = serde_json::to_vec(&ban).expect("a body of ours has a JSON form");
     let path = format!("/v1/bans/{}", encoded(user));
     let answer = ApiClient::new(api)?
-        .send(Method::PUT, &path, body.into(), None, WITHIN)
+        .send(Method::PUT, &path, body.into(), None, ANSWER_TIMEOUT)
         .await?;
     api.output.body(&answer.body)?;
+
     let BanAnswer {
         ban,
         disconnected,
@@ -167,13 +166,12 @@ async fn add(user: &str, ban: BanBody, api: &ApiOptions) -> Result<(), CommandEr
 
 async fn remove(user: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/bans/{}", encoded(user));
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = ApiClient::new(api)?.delete(&path).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("bans remove", &answer));
     }
+
     // The answer of this route has no body.
     if api.output.is_text() {
         print::sentence(&format!("{user} may connect again"))

@@ -25,7 +25,7 @@ use super::{ApiOptions, CommandError, Exit, KeyText, print};
 use crate::shutdown::Shutdown;
 
 /// Interval of the checks whether the bridge is ready.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum channels, streams and topics of one bridge. Each channel and stream has connections of
 /// its own.
@@ -201,7 +201,9 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
 
     let targets = ApiClient::new(&common.api)?.targets()?;
     let bridge = Bridge::new(targets, common.rules(), common.changes.request());
-    let (shutdown, mut tasks) = (Shutdown::default(), JoinSet::new());
+
+    let shutdown = Shutdown::default();
+    let mut tasks = JoinSet::new();
     telemetry::install_metrics();
     tasks.spawn(telemetry::upkeep(shutdown.stop.clone()));
     let signals = shutdown.clone();
@@ -210,6 +212,7 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
             tracing::error!(%error, "signals can't be handled; the process can only be killed");
         }
     });
+
     let mut metrics = None;
     if let Some(address) = &common.listen_metrics {
         let listener = MetricsListener::bind(address).await;
@@ -219,6 +222,7 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
         tasks.spawn(listener.serve(bridge.health().clone(), shutdown.stop.clone()));
     }
     tasks.spawn(report(bridge.health().clone(), metrics));
+
     tokio::select! {
         done = bridge.run(broker, shutdown.stop.clone()) => done.map_err(|why| CommandError::new(Exit::Usage, why)),
         () = shutdown.kill.cancelled() => Ok(()),
@@ -227,16 +231,17 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
 
 /// Prints a line with the address for metrics, and another one when the bridge is ready.
 async fn report(health: Health, metrics: Option<String>) {
-    let tell = |ready: bool| {
+    let print_state = |ready: bool| {
         let line = json!({ "ready": ready, "role": "bridge", "metrics": metrics });
         // A reader may close the pipe after the first line.
         let _ = print::line(line.to_string().as_bytes());
     };
-    tell(false);
+
+    print_state(false);
     while health.check().is_err() {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    tell(true);
+    print_state(true);
 }
 
 fn refused(why: impl Into<String>) -> CommandError {
@@ -254,6 +259,7 @@ fn redis(args: &RedisArgs) -> Result<Broker, CommandError> {
         common,
     } = args;
     common.check(&[("--channel", channels.len()), ("--stream", streams.len())])?;
+
     let mut server: RedisServer = redis
         .reveal()
         .parse()
@@ -263,6 +269,7 @@ fn redis(args: &RedisArgs) -> Result<Broker, CommandError> {
             .with_certificate(certificate, key)
             .map_err(|why| refused(format!("--redis-cert-file: {why}")))?;
     }
+
     Ok(Broker::Redis(RedisSettings {
         server,
         channels: channels.clone(),
@@ -291,6 +298,7 @@ fn kafka(args: &KafkaArgs) -> Result<Broker, CommandError> {
         common,
     } = args;
     common.check(&[("--topic", topics.len())])?;
+
     let properties = match kafka_config {
         None => Vec::new(),
         Some(file) => {
@@ -301,6 +309,7 @@ fn kafka(args: &KafkaArgs) -> Result<Broker, CommandError> {
             switchboard_bridge::kafka::properties(&text).map_err(unusable)?
         }
     };
+
     Ok(Broker::Kafka(switchboard_bridge::kafka::KafkaSettings {
         brokers: brokers.clone(),
         topics: topics.clone(),
@@ -320,6 +329,7 @@ impl CommonArgs {
         let has_receivers = !self.user_from.is_empty()
             || !self.topic_from.is_empty()
             || self.message_format == FormatArg::Goim;
+
         if count == 0 && self.changes.changes_to.is_none() {
             return Err(refused(format!(
                 "name what to read with {}, or --changes-to",
@@ -355,6 +365,7 @@ impl CommonArgs {
         };
         let usual =
             |name: &str| (format == Format::SocketIo).then(|| Selector::Field(name.to_owned()));
+
         Rules {
             users: self.user_from.clone(),
             topics: self.topic_from.clone(),

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, CallBody, CallResponse, ErrorBody, ErrorCode, HandlerError};
 
-use super::http::{Answer, ApiClient, WITHIN, encoded};
+use super::http::{ANSWER_TIMEOUT, Answer, ApiClient, encoded};
 use super::message_flags::{self, named};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, print};
@@ -79,32 +79,34 @@ pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
             wait,
             request,
         } => {
-            (body.devices, body.wait_ms) = (named("--device", devices)?, wait.map(millis));
+            body.devices = named("--device", devices)?;
+            body.wait_ms = wait.map(millis);
             (user, "users", request)
         }
         Receiver::Connection { id, request } => (id, "connections", request),
     };
-    (body.event, body.timeout_ms) = (request.event.clone(), request.api.timeout.map(millis));
+    body.event = request.event.clone();
+    body.timeout_ms = request.api.timeout.map(millis);
     body.data = message_flags::data(request.data.as_deref(), request.file.as_deref())?;
-    let waits = [
-        body.wait_ms.unwrap_or(0),
-        body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS),
-    ];
-    let within =
-        Duration::from_millis(waits.map(|ms| ms.min(CallBody::MS_MAX)).iter().sum()) + WITHIN;
-    let (what, path) = (
-        format!("call to {name}"),
-        format!("/v1/{kind}/{}/call", encoded(name)),
-    );
+
+    let wait_ms = body.wait_ms.unwrap_or(0);
+    let timeout_ms = body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS);
+    let call_ms = wait_ms.min(CallBody::MS_MAX) + timeout_ms.min(CallBody::MS_MAX);
+    let within = Duration::from_millis(call_ms) + ANSWER_TIMEOUT;
+
+    let what = format!("call to {name}");
+    let path = format!("/v1/{kind}/{}/call", encoded(name));
     let body = serde_json::to_vec(&body).expect("a call has a JSON form");
     let client = ApiClient::new(&request.api)?
         .with_timeout(None)
         .with_exit_after_loss(Exit::Timeout);
     let answer = client.post(&path, body.into(), None, within).await?;
+
     request.api.output.body(&answer.body)?;
     if !answer.status.is_success() {
         return Err(refusal(&what, &answer));
     }
+
     let CallResponse {
         reply,
         error,
@@ -122,6 +124,7 @@ pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
         let why = format!("{what}: {connection} answered with the error {code}: {message}{data}");
         return Err(CommandError::new(Exit::Failed, print::visible(&why)));
     }
+
     // JSON has line breaks and tabs only between its tokens.
     let reply = reply
         .unwrap_or_default()
@@ -139,6 +142,10 @@ fn refusal(what: &str, answer: &Answer) -> CommandError {
     let error = serde_json::from_slice(&answer.body)
         .ok()
         .map(|body: ErrorBody| body.error);
+    let is_unavailable = error
+        .as_ref()
+        .is_some_and(|error| error.code == ErrorCode::Unavailable);
+
     match error {
         Some(error) if error.applied == Some(Applied::Unknown) => {
             CommandError::new(Exit::Timeout, format!("{what}: {}", error.message))
@@ -147,11 +154,7 @@ fn refusal(what: &str, answer: &Answer) -> CommandError {
             Exit::Failed,
             format!("{what}: {} knows no calls; upgrade it", answer.api()),
         ),
-        _ if answer.status.is_server_error()
-            && error
-                .as_ref()
-                .is_none_or(|error| error.code != ErrorCode::Unavailable) =>
-        {
+        _ if answer.status.is_server_error() && !is_unavailable => {
             let why = format!(
                 "{what}: {} answered {}; the client may have carried out the call",
                 answer.api(),
@@ -159,7 +162,7 @@ fn refusal(what: &str, answer: &Answer) -> CommandError {
             );
             CommandError::new(Exit::Timeout, why)
         }
-        Some(error) if error.code == ErrorCode::Unavailable => CommandError::new(
+        Some(error) if is_unavailable => CommandError::new(
             Exit::NoQuorum,
             format!("{what}: {}; it was not carried out", error.message),
         ),

@@ -18,8 +18,8 @@ use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
 use crate::ownership::OwnerChange;
 
-/// Names of the authority's files.
-const AUTHORITY: (&str, &str) = ("ca.pem", "ca.key");
+/// Name of the authority's files, without their extensions.
+const AUTHORITY: &str = "ca";
 
 /// Arguments of `cert`.
 #[derive(Debug, Clone, Args)]
@@ -113,7 +113,8 @@ fn init(dir: &Path, expires: Duration, output: OutputOptions) -> Result<(), Comm
     write_pair(
         dir,
         AUTHORITY,
-        [&authority.certificate_pem(), &authority.key_pem()],
+        &authority.certificate_pem(),
+        &authority.key_pem(),
         output,
     )
 }
@@ -126,8 +127,9 @@ fn issue(
 ) -> Result<(), CommandError> {
     let refused =
         |error: AuthorityError| CommandError::new(Exit::Usage, format!("cert issue: {error}"));
-    let authority =
-        Authority::read(&dir.join(AUTHORITY.0), &dir.join(AUTHORITY.1)).map_err(refused)?;
+    let authority = Authority::read(&certificate_path(dir, AUTHORITY), &key_path(dir, AUTHORITY))
+        .map_err(refused)?;
+
     let (name, order) = match owner {
         CertOwner::Node { id } => (
             format!("node-{id}"),
@@ -146,12 +148,13 @@ fn issue(
             (file_name(&hosts[0]), order)
         }
     };
+
     let issued: IssuedCertificate = authority.issue(&order).map_err(refused)?;
-    let files = (format!("{name}.pem"), format!("{name}.key"));
     write_pair(
         dir,
-        (&files.0, &files.1),
-        [&issued.certificate_pem(), &issued.key_pem()],
+        &name,
+        &issued.certificate_pem(),
+        &issued.key_pem(),
         output,
     )
 }
@@ -176,20 +179,31 @@ fn file_name(text: &str) -> String {
     text.chars().map(usual).collect()
 }
 
+fn certificate_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.pem"))
+}
+
+fn key_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.key"))
+}
+
 /// Writes a certificate and its key, and prints the paths. Existing files stay.
 fn write_pair(
     dir: &Path,
-    files: (&str, &str),
-    [certificate, key]: [&str; 2],
+    name: &str,
+    certificate: &str,
+    key: &str,
     output: OutputOptions,
 ) -> Result<(), CommandError> {
-    let (certificate_path, key_path) = (dir.join(files.0), dir.join(files.1));
+    let certificate_path = certificate_path(dir, name);
+    let key_path = key_path(dir, name);
     for (path, text) in [(&key_path, key), (&certificate_path, certificate)] {
         let owner = OwnerChange::plan(path);
         std::fs::create_dir_all(dir).map_err(|error| unwritten(dir, &error))?;
         write_private(path, text).map_err(|error| unwritten(path, &error))?;
         super::paths::change_owner(&owner, path);
     }
+
     if !output.is_text() {
         return output.value(&json!({ "certificate": certificate_path, "key": key_path }));
     }
@@ -219,6 +233,7 @@ fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
             file.display()
         ))
     })?;
+
     let CertificateFacts {
         subject,
         issuer,
@@ -227,11 +242,13 @@ fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
         from_s,
         until_s,
     } = facts;
-    let [from, until] = [from_s, until_s].map(|s| clock::rfc3339(s.saturating_mul(1000)));
+    let from = clock::rfc3339(from_s.saturating_mul(1000));
+    let until = clock::rfc3339(until_s.saturating_mul(1000));
     let process = uris
         .iter()
         .find_map(|uri| PeerName::of_uri(uri))
         .map(|name| name.to_string());
+
     if !output.is_text() {
         let facts = json!({
             "subject": subject, "issuer": issuer, "process": process, "hosts": hosts, "uris": uris,
@@ -239,6 +256,7 @@ fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
         });
         return output.value(&facts);
     }
+
     let list =
         |names: Vec<String>| or_none(Some(names.join(", ")).filter(|names| !names.is_empty()));
     print::facts([
@@ -259,7 +277,8 @@ mod tests {
     #[test]
     fn an_authority_issues_certificates_and_overwrites_nothing() {
         let folder = tempfile::tempdir().unwrap();
-        let (dir, year) = (folder.path(), Duration::from_secs(365 * 24 * 3600));
+        let dir = folder.path();
+        let year = Duration::from_secs(365 * 24 * 3600);
         let output = OutputOptions::default();
         init(dir, year, output).unwrap();
         for (owner, file, name) in [

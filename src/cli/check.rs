@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
 use switchboard_node::offline::{self, DirectoryFacts};
+use switchboard_runtime::net::http::ClientError;
 use switchboard_wire::http::{
     Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, PushResults, StateHash, Stats,
 };
@@ -24,7 +26,7 @@ const CHECK_WITHIN: Duration = Duration::from_secs(120);
 
 /// Attempts until different answers about the leader count as a disagreement. An election takes
 /// less than two attempts.
-const LOOKS: usize = 8;
+const ATTEMPTS_MAX: usize = 8;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(400);
@@ -32,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// Distances of the common revision from that of the newest node. The nodes are compared at a
 /// revision that none of them may have passed when it is asked. Without changes that is the present
 /// revision, under load a later one.
-const AHEAD: [u64; 9] = [0, 16, 0, 128, 0, 1024, 8192, 65_536, 0];
+const REVISIONS_AHEAD: [u64; 9] = [0, 16, 0, 128, 0, 1024, 8192, 65_536, 0];
 
 /// Maximum wait of a node for the common revision.
 const REVISION_WAIT: Duration = Duration::from_secs(3);
@@ -60,11 +62,13 @@ pub(super) async fn run(args: &CheckArgs) -> Result<(), CommandError> {
 async fn offline_check(dir: &Path, output: OutputOptions) -> Result<(), CommandError> {
     super::paths::check_data_dir("--data-dir", dir)?;
     let found = offline::check(dir).await.map_err(failed)?;
+
     if output.is_text() {
         show_data_dir(&found)?;
     } else {
         output.value(&found)?;
     }
+
     if found.state.is_sound() {
         return Ok(());
     }
@@ -79,41 +83,28 @@ async fn offline_check(dir: &Path, output: OutputOptions) -> Result<(), CommandE
 }
 
 fn show_data_dir(found: &DirectoryFacts) -> Result<(), CommandError> {
+    let node = format!(
+        "{} of cluster {} ({})",
+        found.node, found.cluster, found.cluster_id
+    );
+    let snapshot = found
+        .snapshot
+        .map(|(revision, bytes)| format!("revision {revision}, {bytes} bytes"));
+    let log = found
+        .log
+        .map(|(first, last)| format!("{first} to {last}, no gap"));
+    let torn = match found.torn_bytes {
+        0 => "none".to_owned(),
+        torn => format!("{torn}: a write that was never acknowledged; the next start cuts it off"),
+    };
+
     print::facts([
-        (
-            "node",
-            format!(
-                "{} of cluster {} ({})",
-                found.node, found.cluster, found.cluster_id
-            ),
-        ),
-        (
-            "snapshot",
-            or_none(
-                found
-                    .snapshot
-                    .map(|(revision, bytes)| format!("revision {revision}, {bytes} bytes")),
-            ),
-        ),
-        (
-            "log",
-            or_none(
-                found
-                    .log
-                    .map(|(first, last)| format!("{first} to {last}, no gap")),
-            ),
-        ),
+        ("node", node),
+        ("snapshot", or_none(snapshot)),
+        ("log", or_none(log)),
         ("committed up to", found.committed.to_string()),
         ("last term", found.term.to_string()),
-        (
-            "torn bytes at the end",
-            match found.torn_bytes {
-                0 => "none".to_owned(),
-                torn => format!(
-                    "{torn}: a write that was never acknowledged; the next start cuts it off"
-                ),
-            },
-        ),
+        ("torn bytes at the end", torn),
         ("revision", found.state.revision.to_string()),
         ("connections", found.state.connections.to_string()),
         ("sessions", found.state.sessions.to_string()),
@@ -149,22 +140,23 @@ struct NodeFindings {
 }
 
 async fn live_check(options: &ApiOptions) -> Result<(), CommandError> {
-    let caller = ApiClient::new(options)?;
-    let cluster: Cluster = print::body("check", &caller.get("/v1/cluster").await?)?;
+    let client = ApiClient::new(options)?;
+    let cluster: Cluster = print::body("check", &client.get("/v1/cluster").await?)?;
     let check = LiveCheck {
-        caller,
+        client,
         members: cluster.members,
     };
     let findings = check.run().await;
+
     if options.output.is_text() {
         show(&findings, options.output)?;
     } else {
         options.output.value(&findings)?;
     }
-    findings
-        .warnings
-        .iter()
-        .for_each(|warning| print::note(&format!("warning: {warning}")));
+    for warning in &findings.warnings {
+        print::note(&format!("warning: {warning}"));
+    }
+
     if findings.ok {
         Ok(())
     } else {
@@ -176,14 +168,14 @@ async fn live_check(options: &ApiOptions) -> Result<(), CommandError> {
 }
 
 struct LiveCheck {
-    caller: ApiClient,
+    client: ApiClient,
     members: Vec<Member>,
 }
 
 impl LiveCheck {
     async fn run(&self) -> Findings {
         let mut problems = Vec::new();
-        let seen = self.agree(&mut problems).await;
+        let seen = self.check_agreement(&mut problems).await;
         let first = seen.iter().flatten().next().cloned().unwrap_or_default();
         let hashes = if problems.is_empty() {
             self.hashes(&mut problems).await
@@ -192,6 +184,7 @@ impl LiveCheck {
         };
         let checked = self.invariants(&mut problems).await;
         self.stats(hashes.first(), &mut problems).await;
+
         let nodes = self
             .members
             .iter()
@@ -202,7 +195,7 @@ impl LiveCheck {
                 sha256: hashes.get(at).map(|hash| hash.sha256.clone()),
                 connections: hashes.get(at).map(|hash| hash.connections),
                 sessions: hashes.get(at).map(|hash| hash.sessions),
-                invariants: checked[at].clone(),
+                invariants: Some(checked[at].clone()),
             });
         Findings {
             ok: problems.is_empty(),
@@ -226,6 +219,7 @@ impl LiveCheck {
             .flatten()
             .map(|results| results.shared_deliver_url)
             .find(|of| !of.is_empty());
+
         let warning = |names: Vec<String>| {
             format!(
                 "{} share a deliver_url, so pushes may reach the wrong process; give each its own, or use session \
@@ -237,13 +231,13 @@ impl LiveCheck {
     }
 
     /// Checks that all nodes report the same cluster, leader, term and members.
-    async fn agree(&self, problems: &mut Vec<String>) -> Vec<Option<Cluster>> {
-        let mut looks = 0;
+    async fn check_agreement(&self, problems: &mut Vec<String>) -> Vec<Option<Cluster>> {
+        let mut attempts = 0;
         loop {
-            looks += 1;
+            attempts += 1;
             let seen = self.ask_all("/v1/cluster", STATUS_WITHIN).await;
             let found = disagreements(&self.members, &seen);
-            if found.is_empty() || looks == LOOKS {
+            if found.is_empty() || attempts == ATTEMPTS_MAX {
                 problems.extend(found);
                 return seen.into_iter().map(Result::ok).collect();
             }
@@ -253,35 +247,30 @@ impl LiveCheck {
 
     /// Hashes of all nodes at one revision; empty if there is no common revision.
     async fn hashes(&self, problems: &mut Vec<String>) -> Vec<StateHash> {
-        let mut last = String::new();
-        for ahead in AHEAD {
+        let mut last_error = String::new();
+        for ahead in REVISIONS_AHEAD {
             let seen: Vec<Cluster> = self
                 .ask_all("/v1/cluster", STATUS_WITHIN)
                 .await
                 .into_iter()
                 .flatten()
                 .collect();
-            let target = seen
-                .iter()
-                .map(|cluster| cluster.applied)
-                .max()
-                .unwrap_or(0)
-                + ahead;
+            let newest = seen.iter().map(|cluster| cluster.applied).max();
+            let target = newest.unwrap_or(0) + ahead;
             let path = format!(
                 "/v1/cluster/hash?revision={target}&timeout_ms={}",
                 REVISION_WAIT.as_millis()
             );
+
             let mut hashes: Vec<StateHash> = Vec::new();
-            for (member, answer) in self
-                .members
-                .iter()
-                .zip(self.ask_all(&path, CHECK_WITHIN).await)
-            {
+            let answers = self.ask_all(&path, CHECK_WITHIN).await;
+            for (member, answer) in self.members.iter().zip(answers) {
                 match answer {
                     Ok(hash) => hashes.push(hash),
-                    Err(why) => last = format!("node {}: {}", member.id, why.text),
+                    Err(why) => last_error = format!("node {}: {why}", member.id),
                 }
             }
+
             if hashes.len() == self.members.len() {
                 let differ = hashes.iter().any(|hash| hash.sha256 != hashes[0].sha256);
                 if differ {
@@ -293,46 +282,48 @@ impl LiveCheck {
                 return hashes;
             }
         }
+
         problems.push(format!(
-            "can't get the hashes of all nodes at one revision: {last}; try again"
+            "can't get the hashes of all nodes at one revision: {last_error}; try again"
         ));
         Vec::new()
     }
 
     /// Result of each node's check of its own state.
-    async fn invariants(&self, problems: &mut Vec<String>) -> Vec<Option<String>> {
+    async fn invariants(&self, problems: &mut Vec<String>) -> Vec<String> {
         let answers = self
             .ask_all::<StateHash>("/v1/cluster/hash?check=true", CHECK_WITHIN)
             .await;
-        let said = self.members.iter().zip(answers).map(|(member, answer)| {
-            let said = match answer {
+
+        let mut results = Vec::new();
+        for (member, answer) in self.members.iter().zip(answers) {
+            let result = match answer {
                 Ok(hash) => hash.invariants.unwrap_or_default(),
-                Err(why) => why.text,
+                Err(why) => why.to_string(),
             };
-            if said != INVARIANTS_HOLD {
+            if result != INVARIANTS_HOLD {
                 problems.push(format!(
-                    "node {}: its state could not be checked or is not sound: {said}",
+                    "node {}: its state could not be checked or is not sound: {result}",
                     member.id
                 ));
             }
-            Some(said)
-        });
-        said.collect()
+            results.push(result);
+        }
+        results
     }
 
     /// Checks that the connection count of `/v1/stats` matches the hashed state, if the revision is
     /// still the same.
     async fn stats(&self, hashed: Option<&StateHash>, problems: &mut Vec<String>) {
         let Some(hashed) = hashed else { return };
+
         let path = format!(
             "/v1/stats?all_apps=true&consistency=cached&min_revision={}",
             hashed.revision
         );
-        for (member, answer) in self
-            .members
-            .iter()
-            .zip(self.ask_all::<Stats>(&path, STATUS_WITHIN).await)
-        {
+        let answers = self.ask_all::<Stats>(&path, STATUS_WITHIN).await;
+
+        for (member, answer) in self.members.iter().zip(answers) {
             match answer {
                 Ok(stats)
                     if stats.revision != hashed.revision
@@ -341,7 +332,7 @@ impl LiveCheck {
                     "node {} reports {} connections at revision {}, but its state contains {}",
                     member.id, stats.connections, stats.revision, hashed.connections
                 )),
-                Err(why) => problems.push(format!("node {}: /v1/stats: {}", member.id, why.text)),
+                Err(why) => problems.push(format!("node {}: /v1/stats: {why}", member.id)),
             }
         }
     }
@@ -366,29 +357,38 @@ impl LiveCheck {
         path: &str,
         within: Duration,
     ) -> Result<T, NodeError> {
-        let answer = self.caller.get_at_node(member, path, within).await;
-        let answer = answer.map_err(|error| NodeError {
-            text: error.to_string(),
-        })?;
+        let answer = self.client.get_at_node(member, path, within).await?;
         if answer.status.is_success() {
-            return serde_json::from_slice(&answer.body).map_err(|error| NodeError {
-                text: error.to_string(),
-            });
+            return Ok(serde_json::from_slice(&answer.body)?);
         }
-        let text = match serde_json::from_slice::<ErrorBody>(&answer.body) {
+
+        Err(match serde_json::from_slice::<ErrorBody>(&answer.body) {
             Ok(body) if body.error.code == ErrorCode::NotImplemented => {
-                format!("{} is no directory node", member.api)
+                NodeError::NoDirectoryNode {
+                    api: member.api.clone(),
+                }
             }
-            Ok(body) => body.error.message,
-            Err(_) => format!("it answered {}", answer.status),
-        };
-        Err(NodeError { text })
+            Ok(body) => NodeError::Refused {
+                message: body.error.message,
+            },
+            Err(_) => NodeError::Status(answer.status),
+        })
     }
 }
 
 /// Reason why a node gave no usable answer.
-struct NodeError {
-    text: String,
+#[derive(Debug, thiserror::Error)]
+enum NodeError {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error(transparent)]
+    Body(#[from] serde_json::Error),
+    #[error("{api} is no directory node")]
+    NoDirectoryNode { api: String },
+    #[error("{message}")]
+    Refused { message: String },
+    #[error("it answered {0}")]
+    Status(StatusCode),
 }
 
 /// Disagreements between the nodes, and nodes that do not answer.
@@ -400,6 +400,7 @@ fn disagreements(members: &[Member], seen: &[Result<Cluster, NodeError>]) -> Vec
     if first.leader.is_none() {
         found.push(format!("node {} knows of no leader", or_none(first.node)));
     }
+
     let membership = |cluster: &Cluster| -> Vec<(u64, String)> {
         cluster
             .members
@@ -407,15 +408,17 @@ fn disagreements(members: &[Member], seen: &[Result<Cluster, NodeError>]) -> Vec
             .map(|member| (member.id, member.role.clone()))
             .collect()
     };
+
     for (member, seen) in members.iter().zip(seen) {
         let id = member.id;
         let seen = match seen {
             Ok(seen) => seen,
             Err(why) => {
-                found.push(format!("node {id} does not answer: {}", why.text));
+                found.push(format!("node {id} does not answer: {why}"));
                 continue;
             }
         };
+
         if seen.cluster_id != first.cluster_id {
             found.push(format!(
                 "node {id} belongs to cluster {}, others to {}: a node of an old cluster still runs",
@@ -424,7 +427,8 @@ fn disagreements(members: &[Member], seen: &[Result<Cluster, NodeError>]) -> Vec
             ));
         }
         if (seen.leader, seen.term) != (first.leader, first.term) {
-            let (leader, term) = (or_none(seen.leader), seen.term);
+            let leader = or_none(seen.leader);
+            let term = seen.term;
             found.push(format!(
                 "node {id} follows leader {leader} in term {term}, others {} in {}",
                 or_none(first.leader),
@@ -452,6 +456,7 @@ fn show(findings: &Findings, output: OutputOptions) -> Result<(), CommandError> 
         )
         .as_bytes(),
     )?;
+
     let mut table = output.table(
         &[
             "node",

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use switchboard_wire::http::{ConnectionBody, ConnectionList};
 
-use super::completion::Name;
+use super::completion::NameKind;
 use super::http::{ApiClient, query};
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, OutputOptions};
@@ -33,7 +33,7 @@ pub struct ListConnectionsArgs {
     #[arg(long)]
     pub user: Option<String>,
     /// Only connections of this gateway
-    #[arg(long, add = Name::Gateway)]
+    #[arg(long, add = NameKind::Gateway)]
     pub gateway: Option<String>,
     /// Only connections of this device
     #[arg(long)]
@@ -70,6 +70,7 @@ pub(super) async fn run(args: &ConnectionsArgs) -> Result<(), CommandError> {
         cursor,
         api,
     } = list;
+
     let query = query(&[
         ("user", user.as_deref()),
         ("gateway", gateway.as_deref()),
@@ -81,6 +82,7 @@ pub(super) async fn run(args: &ConnectionsArgs) -> Result<(), CommandError> {
         .get(&format!("/v1/connections{query}"))
         .await?;
     api.output.body(&answer.body)?;
+
     let list: ConnectionList = print::body("connections list", &answer)?;
     if api.output.is_text() {
         show(&list.connections, None, api.output)?;
@@ -107,6 +109,7 @@ pub(super) fn show(
         "remote",
     ];
     let mut table = output.table(&columns, &["epoch", "meta"]);
+
     for connection in connections {
         let cells = [
             connection.id.clone(),
@@ -125,5 +128,6 @@ pub(super) fn show(
             ],
         );
     }
+
     table.show()
 }

@@ -3,20 +3,18 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use axum::http::Method;
-use bytes::Bytes;
 use clap::Args;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{DrainAnswer, DrainBody, Gateways};
 use tokio::time::{Instant, sleep};
 
-use super::completion::Name;
-use super::http::{ApiClient, WITHIN, encoded};
+use super::completion::NameKind;
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, print};
 
 /// Interval between checks of the remaining clients.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Additional wait after the deadline, for the last close frames and unregistrations.
 const SLACK: Duration = Duration::from_secs(10);
@@ -25,7 +23,7 @@ const SLACK: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Args)]
 pub struct DrainArgs {
     /// Name of the gateway
-    #[arg(add = Name::Gateway)]
+    #[arg(add = NameKind::Gateway)]
     pub name: String,
     /// Clients per second that are told to leave. 0 tells all at once
     #[arg(long, value_name = "N", default_value_t = DrainBody::default().rate_per_s)]
@@ -37,7 +35,7 @@ pub struct DrainArgs {
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub jitter: Duration,
     /// Gateways to which clients are sent, in turn. By default, all others that accept clients
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',', add = Name::Gateway)]
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', add = NameKind::Gateway)]
     pub redirect: Vec<String>,
     /// Return without waiting until all clients have left
     #[arg(long)]
@@ -56,17 +54,22 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
         jitter_ms: millis(args.jitter.min(args.deadline)),
     };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
-    let caller = ApiClient::new(&args.api)?;
+
+    let client = ApiClient::new(&args.api)?;
     let path = format!("/v1/gateways/{}/drain", encoded(&args.name));
-    let answer = caller.post(&path, body.into(), None, WITHIN).await?;
+    let answer = client
+        .post(&path, body.into(), None, ANSWER_TIMEOUT)
+        .await?;
     args.api.output.body(&answer.body)?;
-    let begun: DrainAnswer = print::body("gateways drain", &answer)?;
-    let name = &begun.gateway;
-    let left = if args.no_wait || !begun.live {
+
+    let drain: DrainAnswer = print::body("gateways drain", &answer)?;
+    let name = &drain.gateway;
+    let left = if args.no_wait || !drain.live {
         None
     } else {
-        Some(wait(&caller, &begun, args.deadline).await?)
+        Some(wait(&client, &drain, args.deadline).await?)
     };
+
     let sentence = match left {
         Some(0) => format!("{name} is drained: all clients have left"),
         Some(left) => {
@@ -77,9 +80,10 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
                 format!("{name} still has {left} clients after the deadline: {why}"),
             ));
         }
-        None if begun.live => format!("{name} sends its clients to other gateways"),
+        None if drain.live => format!("{name} sends its clients to other gateways"),
         None => format!("{name} has no session now, and will accept no clients when it is back"),
     };
+
     if args.api.output.is_text() {
         print::line(
             format!(
@@ -94,41 +98,41 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
 /// Waits until all clients have left or the deadline has passed, and shows the progress on a
 /// terminal. Returns the number of remaining clients.
 async fn wait(
-    caller: &ApiClient,
-    begun: &DrainAnswer,
+    client: &ApiClient,
+    drain: &DrainAnswer,
     deadline: Duration,
 ) -> Result<u64, CommandError> {
-    let shows = io::stderr().is_terminal();
+    let shows_progress = io::stderr().is_terminal();
     let until = Instant::now() + deadline + SLACK;
-    let path = format!("/v1/gateways?all_apps=true&min_revision={}", begun.revision);
-    let mut left = begun.connections;
+    let path = format!("/v1/gateways?all_apps=true&min_revision={}", drain.revision);
+    let mut left = drain.connections;
+
     loop {
         // The request fails during a change of leader, which is temporary.
-        let list = caller
+        let list = client
             .get(&path)
             .await
             .and_then(|answer| print::body::<Gateways>("gateways drain", &answer));
         if let Ok(list) = &list {
             // A gateway without a session has no clients.
-            left = Some(
-                list.gateways
-                    .iter()
-                    .find(|gateway| gateway.id == begun.gateway)
-                    .map_or(0, |gateway| gateway.connections),
-            );
+            let mut gateways = list.gateways.iter();
+            let gateway = gateways.find(|gateway| gateway.id == drain.gateway);
+            left = Some(gateway.map_or(0, |gateway| gateway.connections));
         }
-        let over = Instant::now() >= until;
-        if shows {
-            show(&begun.gateway, begun.connections, left);
-            if over || left == Some(0) {
+
+        let is_over = Instant::now() >= until;
+        if shows_progress {
+            show(&drain.gateway, drain.connections, left);
+            if is_over || left == Some(0) {
                 print::note("");
             }
         }
-        match (left, over) {
+
+        match (left, is_over) {
             (Some(0), _) => return Ok(0),
             (Some(left), true) => return Ok(left),
             (None, true) => return list.map(|_| 0),
-            (_, false) => sleep(LOOK_EVERY).await,
+            (_, false) => sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -145,13 +149,12 @@ fn show(name: &str, of: Option<u64>, left: Option<u64>) {
 /// Makes a drained gateway accept clients again.
 pub(super) async fn undrain(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/gateways/{}/drain", encoded(name));
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = ApiClient::new(api)?.delete(&path).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("gateways undrain", &answer));
     }
+
     // The answer of this route has no body.
     if api.output.is_text() {
         print::sentence(&format!("{name} takes clients"))

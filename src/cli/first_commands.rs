@@ -12,8 +12,14 @@ pub(crate) struct FirstCommands<'a> {
     pub(crate) key_file: Option<&'a Path>,
     /// Whether the installation has no state yet. Otherwise the key `shop` may exist.
     pub(crate) is_new: bool,
-    /// URL for clients, and the file with the secret of their tokens.
-    pub(crate) clients: Option<(String, &'a Path)>,
+    pub(crate) clients: Option<ClientAccess<'a>>,
+}
+
+/// URL for clients, and the file with the secret of their tokens.
+#[derive(Debug)]
+pub(crate) struct ClientAccess<'a> {
+    pub(crate) url: String,
+    pub(crate) secret_file: &'a Path,
 }
 
 impl FirstCommands<'_> {
@@ -24,26 +30,26 @@ impl FirstCommands<'_> {
             .key_file
             .map(|path| format!(" SWITCHBOARD_KEY_FILE={}", file(path)))
             .unwrap_or_default();
+        let wait_for = if self.clients.is_some() {
+            "=clients"
+        } else {
+            ""
+        };
+        let keys = if self.is_new {
+            "switchboard keys create shop --role push,read"
+        } else {
+            "switchboard keys      # another one: switchboard keys create NAME --role push,read"
+        };
+
         let mut lines = vec![
             format!("export SWITCHBOARD_API={}{key}", quoted(&self.api)),
-            format!(
-                "switchboard status --wait{}",
-                if self.clients.is_some() {
-                    "=clients"
-                } else {
-                    ""
-                }
-            ),
-            String::from(if self.is_new {
-                "switchboard keys create shop --role push,read"
-            } else {
-                "switchboard keys      # another one: switchboard keys create NAME --role push,read"
-            }),
+            format!("switchboard status --wait{wait_for}"),
+            String::from(keys),
         ];
-        if let Some((url, secret)) = &self.clients {
+        if let Some(ClientAccess { url, secret_file }) = &self.clients {
             lines.push(format!(
                 "TOKEN=$(switchboard token mint --user alice --secret-file {})",
-                file(secret)
+                file(secret_file)
             ));
             lines.push(format!(
                 "# A client: npx --yes wscat -c {}\"$TOKEN\"",
@@ -59,11 +65,8 @@ impl FirstCommands<'_> {
 
 /// Text as one word of a POSIX shell.
 pub(crate) fn quoted(text: &str) -> Cow<'_, str> {
-    if !text.is_empty()
-        && text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_./:,@".contains(c))
-    {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
         return Cow::Borrowed(text);
     }
     Cow::Owned(format!("'{}'", text.replace('\'', r"'\''")))

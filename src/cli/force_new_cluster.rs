@@ -6,7 +6,7 @@ use clap::Args;
 use switchboard_node::offline::{self, DirectoryFacts};
 
 use super::print;
-use super::snapshot::{RevisionOptions, failed, show_begun, store_place, warn_of_messages};
+use super::snapshot::{RevisionOptions, failed, show_new_cluster, store_place, warn_of_messages};
 use super::{CommandError, Exit, OutputOptions, paths};
 use crate::ownership::OwnerChange;
 
@@ -52,6 +52,7 @@ pub struct ForceNewClusterArgs {
 
 pub(super) async fn run(args: &ForceNewClusterArgs) -> Result<(), CommandError> {
     paths::check_data_dir("--data-dir", &args.data_dir)?;
+
     if !args.accept_loss {
         let found = offline::check(&args.data_dir).await.map_err(failed)?;
         show(&found)?;
@@ -59,20 +60,24 @@ pub(super) async fn run(args: &ForceNewClusterArgs) -> Result<(), CommandError> 
                        other survivor has a longer log, add --accept-loss";
         return Err(CommandError::new(Exit::Usage, message));
     }
+
     let owner = OwnerChange::plan(&args.into).like(&args.data_dir);
-    let (found, begun) = offline::force_new(&args.data_dir, &args.into, args.revisions.above())
-        .await
-        .map_err(failed)?;
+    let (found, new_cluster) =
+        offline::force_new(&args.data_dir, &args.into, args.revisions.above())
+            .await
+            .map_err(failed)?;
     paths::change_owner(&owner, &args.into);
+
     if !args.output.is_text() {
-        warn_of_messages(&begun.messages);
+        warn_of_messages(&new_cluster.messages);
         return args
             .output
-            .value(&serde_json::json!({ "found": found, "new": begun }));
+            .value(&serde_json::json!({ "found": found, "new": new_cluster }));
     }
+
     show(&found)?;
     print::line(b"")?;
-    show_begun(&begun, args.output)
+    show_new_cluster(&new_cluster, args.output)
 }
 
 /// Prints the contents of the data directory, and the entries that are kept.
@@ -80,6 +85,7 @@ fn show(found: &DirectoryFacts) -> Result<(), CommandError> {
     let last = found
         .log
         .map_or(found.committed, |(_, last)| last.max(found.committed));
+
     print::facts([
         (
             "node",

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use switchboard_wire::http::GatewayList;
 
-use super::completion::Name;
+use super::completion::NameKind;
 use super::drain::{self, DrainArgs};
 use super::http::ApiClient;
 use super::print::{self, or_none};
@@ -42,7 +42,7 @@ pub enum GatewaysVerb {
     /// Make a drained gateway accept clients again
     Undrain {
         /// Name of the gateway
-        #[arg(add = Name::Gateway)]
+        #[arg(add = NameKind::Gateway)]
         name: String,
         /// API and output format.
         #[command(flatten)]
@@ -63,42 +63,46 @@ pub(super) async fn run(args: &GatewaysArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/gateways").await?;
     api.output.body(&answer.body)?;
+
     let GatewayList {
         list,
         drained_absent,
     } = print::body("gateways list", &answer)?;
-    if api.output.is_text() {
-        let columns = [
-            "gateway",
-            "epoch",
-            "connections",
-            "weight",
-            "lease left",
-            "draining",
-            "url",
-            "api",
+    if !api.output.is_text() {
+        return Ok(());
+    }
+
+    let columns = [
+        "gateway",
+        "epoch",
+        "connections",
+        "weight",
+        "lease left",
+        "draining",
+        "url",
+        "api",
+    ];
+    let mut table = api.output.table(&columns, &[]);
+    for gateway in list.gateways {
+        let cells = [
+            gateway.id,
+            gateway.epoch.to_string(),
+            gateway.connections.to_string(),
+            format!("{:.2}", gateway.weight),
+            or_none(gateway.lease_remaining_ms.map(|ms| format!("{ms} ms"))),
+            String::from(if gateway.draining { "yes" } else { "no" }),
+            or_none(gateway.url),
+            or_none(gateway.api),
         ];
-        let mut table = api.output.table(&columns, &[]);
-        for gateway in list.gateways {
-            let cells = [
-                gateway.id,
-                gateway.epoch.to_string(),
-                gateway.connections.to_string(),
-                format!("{:.2}", gateway.weight),
-                or_none(gateway.lease_remaining_ms.map(|ms| format!("{ms} ms"))),
-                String::from(if gateway.draining { "yes" } else { "no" }),
-                or_none(gateway.url),
-                or_none(gateway.api),
-            ];
-            table.row(cells, []);
-        }
-        table.show()?;
-        if !drained_absent.is_empty() {
-            print::note(&format!(
-                "drained and not running: {}",
-                drained_absent.join(", ")
-            ));
-        }
+        table.row(cells, []);
+    }
+    table.show()?;
+
+    if !drained_absent.is_empty() {
+        print::note(&format!(
+            "drained and not running: {}",
+            drained_absent.join(", ")
+        ));
     }
     Ok(())
 }

@@ -63,23 +63,57 @@ pub async fn run(args: &HealthArgs, own_apis: Vec<String>) -> Result<(), Command
         within: args.timeout,
     };
     let deadline = Deadline::after(args.timeout);
+
     for api in args.api.clone().map_or(own_apis, |api| vec![api]) {
         let api = api.trim().trim_end_matches('/');
         let answer = deadline.limit(check.ask(api)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {:?}", args.timeout)));
+        let answer = answer.unwrap_or(Err(HealthError::Timeout(args.timeout)));
+
         let api = without_secrets(api);
-        match answer.and_then(|answer| check.judge(&answer)) {
-            // The exit code is the result, also if nobody reads the output.
-            Ok(state) => drop(print::sentence(&format!("{api} is {state}"))),
-            Err(why) => {
-                return Err(CommandError::new(
-                    Exit::Failed,
-                    format!("{api} is not {}: {why}", check.word()),
-                ));
-            }
-        }
+        let state = answer
+            .and_then(|answer| check.state_of(&answer))
+            .map_err(|why| {
+                let message = format!("{api} is not {}: {why}", check.state_name());
+                CommandError::new(Exit::Failed, message)
+            })?;
+
+        // The exit code is the result, also if nobody reads the output.
+        let _ = print::sentence(&format!("{api} is {state}"));
     }
     Ok(())
+}
+
+/// Reason why a process does not count as healthy.
+#[derive(Debug, thiserror::Error)]
+enum HealthError {
+    #[error(transparent)]
+    Address(Box<dyn std::error::Error + Send + Sync>),
+    #[error("port 0 stands for any port; give the one that the process has got with --api")]
+    PortZero,
+    #[error(
+        "{0}; if the process runs, give its address with --api, SWITCHBOARD_LISTEN_API or --config"
+    )]
+    Unreachable(#[source] ClientError),
+    #[error(transparent)]
+    Request(ClientError),
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error("the answer ({0}) is not from an API of Switchboard; give the address of --listen-api")]
+    ForeignAnswer(StatusCode),
+    #[error(
+        "its health checks need a key, and this command sends none; add `health` to --open-routes of the process, \
+         or use --live, or `switchboard status --wait` with a key"
+    )]
+    NeedsKey,
+    /// The process gives its own reason.
+    #[error("{message}")]
+    Reported { message: String },
+}
+
+/// Addresses at which a listener is reached from its own machine, in the order of the attempts.
+struct LocalAddresses {
+    first: String,
+    second: Option<String>,
 }
 
 /// Health check with its time limit.
@@ -90,15 +124,13 @@ struct Check {
 
 impl Check {
     /// State that is checked. It is also the field of a good answer, and begins the path.
-    fn word(&self) -> &'static str {
+    fn state_name(&self) -> &'static str {
         if self.is_live { "live" } else { "ready" }
     }
 
     async fn get(&self, client: Client, url: &str) -> Result<Response, ClientError> {
-        let (client, url) = (
-            client.answer_bytes_max(ANSWER_BYTES_MAX),
-            format!("{url}/{}z", self.word()),
-        );
+        let client = client.answer_bytes_max(ANSWER_BYTES_MAX);
+        let url = format!("{url}/{}z", self.state_name());
         client
             .request(
                 Method::GET,
@@ -110,7 +142,7 @@ impl Check {
             .await
     }
 
-    async fn ask(&self, api: &str) -> Result<Response, String> {
+    async fn ask(&self, api: &str) -> Result<Response, HealthError> {
         let (scheme, address) = api.split_once("://").unwrap_or(("http", api));
         let is_listener = match &*scheme.to_ascii_lowercase() {
             _ if api == address => true,
@@ -118,16 +150,15 @@ impl Check {
             "https" => is_local(address).await,
             _ => false,
         };
+
         let answer = if is_listener {
             self.ask_listener(&reachable(address)?).await
         } else {
             self.get(Client::new(), api).await
         };
         answer.map_err(|error| match error {
-            ClientError::Connect { .. } => {
-                format!("{error}; if the process runs, give its address with --api, SWITCHBOARD_LISTEN_API or --config")
-            }
-            _ => error.to_string(),
+            ClientError::Connect { .. } => HealthError::Unreachable(error),
+            _ => HealthError::Request(error),
         })
     }
 
@@ -135,7 +166,7 @@ impl Check {
     /// demands it. A certificate usually names a public host, not the address of its listener.
     async fn ask_listener(
         &self,
-        (first, second): &(String, Option<String>),
+        LocalAddresses { first, second }: &LocalAddresses,
     ) -> Result<Response, ClientError> {
         let url = |address: &str| format!("http://{address}");
         let (address, plain) = match (self.get(Client::new(), &url(first)).await, second) {
@@ -144,6 +175,7 @@ impl Check {
             }
             (answer, _) => (first, answer?),
         };
+
         // A listener with TLS answers plain HTTP with 400.
         if plain.status != StatusCode::BAD_REQUEST {
             return Ok(plain);
@@ -155,64 +187,65 @@ impl Check {
     }
 
     /// State of a healthy process for the output, or the reason why it is not healthy.
-    fn judge(&self, answer: &Response) -> Result<String, String> {
-        let (word, body) = (
-            self.word(),
-            serde_json::from_slice::<Value>(&answer.body).unwrap_or_default(),
-        );
-        if answer.status == StatusCode::OK && body[word] == true {
+    fn state_of(&self, answer: &Response) -> Result<String, HealthError> {
+        let state_name = self.state_name();
+        let body = serde_json::from_slice::<Value>(&answer.body).unwrap_or_default();
+        if answer.status == StatusCode::OK && body[state_name] == true {
             return Ok(body["warning"].as_str().map_or_else(
-                || word.to_owned(),
-                |warning| format!("{word}, but {warning}"),
+                || state_name.to_owned(),
+                |warning| format!("{state_name}, but {warning}"),
             ));
         }
+
         let Ok(ErrorBody { error, .. }) = serde_json::from_slice(&answer.body) else {
-            let status = answer.status;
-            return Err(format!(
-                "the answer ({status}) is not from an API of Switchboard; give the address of --listen-api"
-            ));
+            return Err(HealthError::ForeignAnswer(answer.status));
         };
         match answer.status {
             // The refusal shows that the process answers.
-            StatusCode::UNAUTHORIZED if self.is_live => Ok(word.to_owned()),
-            StatusCode::UNAUTHORIZED => Err(String::from(
-                "its health checks need a key, and this command sends none; add `health` to --open-routes of the process, \
-                 or use --live, or `switchboard status --wait` with a key",
-            )),
-            _ => Err(error.message),
+            StatusCode::UNAUTHORIZED if self.is_live => Ok(state_name.to_owned()),
+            StatusCode::UNAUTHORIZED => Err(HealthError::NeedsKey),
+            _ => Err(HealthError::Reported {
+                message: error.message,
+            }),
         }
     }
 }
 
 /// Whether an address leads to this machine without a network.
 async fn is_local(address: &str) -> bool {
-    let Ok((address, _)) = reachable(address) else {
+    let Ok(addresses) = reachable(address) else {
         return false;
     };
-    net::is_loopback(&address).await.unwrap_or(false)
+    net::is_loopback(&addresses.first).await.unwrap_or(false)
 }
 
-/// Address at which a listener is reached from its own machine, and another one to try after it.
-fn reachable(listener: &str) -> Result<(String, Option<String>), String> {
-    let (host, port) = split_address(listener)?;
+fn reachable(listener: &str) -> Result<LocalAddresses, HealthError> {
+    let (host, port) = split_address(listener).map_err(|why| HealthError::Address(why.into()))?;
     if port == 0 {
-        return Err(String::from(
-            "port 0 stands for any port; give the one that the process has got with --api",
-        ));
+        return Err(HealthError::PortZero);
     }
-    let (host, four) = (
-        host.trim_matches(['[', ']']),
-        format!("{}:{port}", Ipv4Addr::LOCALHOST),
-    );
-    Ok(match host.parse::<IpAddr>() {
+
+    let host = host.trim_matches(['[', ']']);
+    let ipv4_loopback = format!("{}:{port}", Ipv4Addr::LOCALHOST);
+    if host.parse() == Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {
         // Some containers have no IPv6 on loopback. The listener accepts IPv4 there.
-        Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => {
-            (format!("[{}]:{port}", Ipv6Addr::LOCALHOST), Some(four))
-        }
-        // The system reads `0` as 0.0.0.0.
-        _ if host.bytes().all(|byte| matches!(byte, b'0' | b'.')) => (four, None),
-        _ if host.contains(':') => (format!("[{host}]:{port}"), None),
-        _ => (listener.to_owned(), None),
+        return Ok(LocalAddresses {
+            first: format!("[{}]:{port}", Ipv6Addr::LOCALHOST),
+            second: Some(ipv4_loopback),
+        });
+    }
+
+    // The system reads `0` as 0.0.0.0.
+    let first = if host.bytes().all(|byte| matches!(byte, b'0' | b'.')) {
+        ipv4_loopback
+    } else if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        listener.to_owned()
+    };
+    Ok(LocalAddresses {
+        first,
+        second: None,
     })
 }
 
@@ -231,18 +264,17 @@ mod tests {
             ("10.0.0.7:7100", "10.0.0.7:7100", None),
             ("node-1:7100", "node-1:7100", None),
         ] {
-            assert_eq!(
-                reachable(listener),
-                Ok((first.to_owned(), second.map(str::to_owned))),
-                "{listener}"
-            );
+            let addresses = reachable(listener).unwrap();
+            assert_eq!(addresses.first, first, "{listener}");
+            assert_eq!(addresses.second.as_deref(), second, "{listener}");
         }
         for (listener, why) in [
             ("0.0.0.0:0", "port 0"),
             ("node-1", "port is missing"),
             ("", "empty"),
         ] {
-            assert!(reachable(listener).unwrap_err().contains(why), "{listener}");
+            let message = reachable(listener).err().unwrap().to_string();
+            assert!(message.contains(why), "{listener}");
         }
     }
 }

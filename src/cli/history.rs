@@ -42,6 +42,7 @@ pub(super) async fn run(args: &HistoryArgs) -> Result<(), CommandError> {
         .get(&format!("/v1/users/{}/history", encoded(&args.user)))
         .await?;
     args.api.output.body(&answer.body)?;
+
     let HistoryBody {
         events,
         oldest_revision,
@@ -53,47 +54,50 @@ pub(super) async fn run(args: &HistoryArgs) -> Result<(), CommandError> {
         );
         return Err(CommandError::new(Exit::NotFound, message));
     }
-    if args.api.output.is_text() {
-        let columns = [
-            "when",
-            "revision.n",
-            "what",
-            "connection",
-            "gateway",
-            "reason",
-        ];
-        let mut table = args
-            .api
-            .output
-            .table(&columns, &["device", "epoch", "granted"]);
-        for event in &events {
-            let change: Change = serde_json::from_str(event.get()).map_err(|error| {
-                CommandError::new(
-                    Exit::Failed,
-                    format!("{what}: a change that can't be read ({error})"),
-                )
-            })?;
-            let cells = [
-                or_none(change.at),
-                format!("{}.{}", change.revision, change.n),
-                change.kind,
-                or_none(change.connection),
-                or_none(change.gateway),
-                or_none(change.reason),
-            ];
-            table.row(
-                cells,
-                [
-                    or_none(change.device),
-                    or_none(change.epoch),
-                    or_none(change.granted),
-                ],
-            );
-        }
-        table.show()?;
-        print::note(&format!(
-            "everything since revision {oldest_revision}; what was before is not retained"
-        ));
+    if !args.api.output.is_text() {
+        return Ok(());
     }
+
+    let columns = [
+        "when",
+        "revision.n",
+        "what",
+        "connection",
+        "gateway",
+        "reason",
+    ];
+    let mut table = args
+        .api
+        .output
+        .table(&columns, &["device", "epoch", "granted"]);
+    for event in &events {
+        let change: Change = serde_json::from_str(event.get()).map_err(|error| {
+            CommandError::new(
+                Exit::Failed,
+                format!("{what}: a change that can't be read ({error})"),
+            )
+        })?;
+        let cells = [
+            or_none(change.at),
+            format!("{}.{}", change.revision, change.n),
+            change.kind,
+            or_none(change.connection),
+            or_none(change.gateway),
+            or_none(change.reason),
+        ];
+        table.row(
+            cells,
+            [
+                or_none(change.device),
+                or_none(change.epoch),
+                or_none(change.granted),
+            ],
+        );
+    }
+    table.show()?;
+
+    print::note(&format!(
+        "everything since revision {oldest_revision}; what was before is not retained"
+    ));
     Ok(())
 }

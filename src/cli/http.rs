@@ -22,13 +22,13 @@ use super::options::Endpoint;
 use super::{ApiOptions, CommandError, Exit};
 
 /// Time limit for answers of routes that do not wait for events.
-pub(super) const WITHIN: Duration = Duration::from_secs(15);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Time limit of a request that copies the message store. The cluster ends a stuck copy earlier.
 pub(super) const COPY_WITHIN: Duration = Duration::from_secs(2 * 3600);
 
 /// Maximum silence of a watch. After this time its connection counts as dead.
-const IDLE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Additional time for a route that waits through a restart of the message store.
 const STORE_MARGIN: Duration = Duration::from_secs(15);
@@ -59,17 +59,13 @@ pub(super) struct Answer {
 impl Answer {
     /// Takes an answer, and shows its warnings.
     pub(super) fn new(api: &str, response: Response) -> Self {
-        for warning in response
-            .headers
-            .get_all(WARNING)
-            .iter()
-            .filter_map(|warning| warning.to_str().ok())
-        {
-            super::print::note(&format!(
-                "switchboard: warning: {}",
-                warning.split('"').nth(1).unwrap_or(warning)
-            ));
+        let warnings = response.headers.get_all(WARNING).iter();
+        for warning in warnings.filter_map(|warning| warning.to_str().ok()) {
+            // The header has its text in quotes, after a code and an agent.
+            let text = warning.split('"').nth(1).unwrap_or(warning);
+            super::print::note(&format!("switchboard: warning: {text}"));
         }
+
         Self {
             api: without_secrets(api),
             url: api.to_owned(),
@@ -96,13 +92,19 @@ impl Deref for Answer {
     }
 }
 
+/// Key of the API, as the value of either header that can carry it.
+#[derive(Debug)]
+struct KeyHeaders {
+    authorization: HeaderValue,
+    x_api_key: HeaderValue,
+}
+
 /// Client of the configured APIs.
 #[derive(Debug)]
 pub(super) struct ApiClient {
     client: Client,
     apis: Failover<String>,
-    /// Header for the key, as `Bearer KEY` and as the key alone.
-    key: Option<[HeaderValue; 2]>,
+    key: Option<KeyHeaders>,
     app: Option<HeaderValue>,
     /// Time limit of each request at all APIs together, if the user names one.
     timeout: Option<Duration>,
@@ -117,6 +119,7 @@ impl ApiClient {
             .iter()
             .map(|api| api.trim())
             .filter(|api| !api.is_empty());
+
         let header = |text: String| -> Result<HeaderValue, CommandError> {
             let value = HeaderValue::try_from(text);
             let mut value = value
@@ -125,12 +128,13 @@ impl ApiClient {
             Ok(value)
         };
         let key = match &key {
-            Some(key) => Some([
-                header(format!("Bearer {}", key.reveal()))?,
-                header(key.reveal().to_owned())?,
-            ]),
+            Some(key) => Some(KeyHeaders {
+                authorization: header(format!("Bearer {}", key.reveal()))?,
+                x_api_key: header(key.reveal().to_owned())?,
+            }),
             None => None,
         };
+
         let apis = Failover::new(apis.map(|api| with_scheme(api, SCHEME)).collect());
         let app = options
             .app()
@@ -160,30 +164,31 @@ impl ApiClient {
 
     /// Headers with the key. If the URL has credentials for a proxy, `Authorization` is theirs.
     fn headers(&self, api: &str) -> HeaderMap {
-        let header = self
-            .key
-            .clone()
-            .map(|[bearer, alone]| match without_password(api) == api {
-                true => (AUTHORIZATION, bearer),
-                false => (HeaderName::from_static("x-api-key"), alone),
-            });
-        let app = self
-            .app
-            .clone()
-            .map(|id| (HeaderName::from_static(APP_HEADER), id));
-        header.into_iter().chain(app).collect()
+        let mut headers = HeaderMap::new();
+        if let Some(key) = &self.key {
+            if without_password(api) == api {
+                headers.insert(AUTHORIZATION, key.authorization.clone());
+            } else {
+                headers.insert("x-api-key", key.x_api_key.clone());
+            }
+        }
+        if let Some(id) = &self.app {
+            headers.insert(APP_HEADER, id.clone());
+        }
+        headers
     }
 
     /// APIs with their headers, for a process that calls them all the time.
     pub(super) fn targets(&self) -> Result<Vec<ApiTarget>, CommandError> {
+        if self.apis().is_empty() {
+            return Err(CommandError::new(Exit::Usage, NO_API));
+        }
+
         let target = |api: &String| ApiTarget {
             url: api.clone(),
             headers: self.headers(api),
         };
-        match self.apis().iter().map(target).collect::<Vec<_>>() {
-            targets if targets.is_empty() => Err(CommandError::new(Exit::Usage, NO_API)),
-            targets => Ok(targets),
-        }
+        Ok(self.apis().iter().map(target).collect())
     }
 
     /// URL of an API. The addresses that nodes announce have the scheme of the given API.
@@ -195,15 +200,10 @@ impl ApiClient {
     /// Sends a `GET`. If an API does not answer, the next one is tried.
     pub(super) async fn get(&self, path: &str) -> Result<Answer, CommandError> {
         let attempt = |api, within| async move {
+            let url = format!("{api}{path}");
             let answer = self
                 .client
-                .request(
-                    Method::GET,
-                    &format!("{api}{path}"),
-                    self.headers(api),
-                    Bytes::new(),
-                    within,
-                )
+                .request(Method::GET, &url, self.headers(api), Bytes::new(), within)
                 .await;
             answer.map(|answer| Answer::new(api, answer))
         };
@@ -221,6 +221,12 @@ impl ApiClient {
         self.send(Method::POST, path, body, extra, within).await
     }
 
+    /// Sends a `DELETE`, see [`Self::send`].
+    pub(super) async fn delete(&self, path: &str) -> Result<Answer, CommandError> {
+        self.send(Method::DELETE, path, Bytes::new(), None, ANSWER_TIMEOUT)
+            .await
+    }
+
     /// Sends a request that may change something. The next API is tried only if the previous one
     /// can't have received the request.
     pub(super) async fn send(
@@ -231,20 +237,24 @@ impl ApiClient {
         extra: Option<(HeaderName, HeaderValue)>,
         within: Duration,
     ) -> Result<Answer, CommandError> {
-        let (within, request) = (self.timeout.unwrap_or(within), &(method, body, extra));
+        let within = self.timeout.unwrap_or(within);
+        let request = &(method, body, extra);
         let attempt = |api| async move {
-            let (mut headers, (method, body, extra)) = (self.headers(api), request.clone());
+            let (method, body, extra) = request.clone();
+            let mut headers = self.headers(api);
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            headers.extend(extra);
-            match self
-                .client
-                .request(method, &format!("{api}{path}"), headers, body, within)
-                .await
-            {
+            if let Some((name, value)) = extra {
+                headers.append(name, value);
+            }
+
+            let url = format!("{api}{path}");
+            let answer = self.client.request(method, &url, headers, body, within);
+            match answer.await {
                 Err(error) if error.not_sent() => ControlFlow::Continue(error),
                 answer => ControlFlow::Break(answer.map(|answer| Answer::new(api, answer))),
             }
         };
+
         match self
             .apis
             .try_each(0, |_, api, _| attempt(api.as_str()))
@@ -261,7 +271,7 @@ impl ApiClient {
                     message,
                 ))
             }
-            (None, silent) => Err(self.nobody(&silent).await),
+            (None, errors) => Err(self.no_answer_error(&errors).await),
         }
     }
 
@@ -290,18 +300,17 @@ impl ApiClient {
         let attempt = |api, within| async move {
             let mut headers = self.headers(api);
             headers.insert(ACCEPT, HeaderValue::from_static(media_type));
-            let within = within
-                + if self.timeout.is_some() {
-                    Duration::ZERO
-                } else {
-                    margin
-                };
-            Ok((
-                api,
-                self.client
-                    .stream(&format!("{api}{path}"), headers, within, IDLE + margin)
-                    .await?,
-            ))
+            let within = if self.timeout.is_some() {
+                within
+            } else {
+                within + margin
+            };
+
+            let url = format!("{api}{path}");
+            let stream = self
+                .client
+                .stream(&url, headers, within, IDLE_TIMEOUT + margin);
+            Ok((api, stream.await?))
         };
         self.first_answer(attempt).await
     }
@@ -316,11 +325,12 @@ impl ApiClient {
         F: Future<Output = Result<T, ClientError>>,
     {
         let deadline = self.timeout.map(Deadline::after);
-        let within = |left| {
-            deadline.map_or(WITHIN, |all| {
-                all.left() / u32::try_from(left).unwrap_or(u32::MAX)
+        let within = |apis_left| {
+            deadline.map_or(ANSWER_TIMEOUT, |deadline| {
+                deadline.left() / u32::try_from(apis_left).unwrap_or(u32::MAX)
             })
         };
+
         match self
             .apis
             .try_each(0, |_, api, left| {
@@ -329,7 +339,7 @@ impl ApiClient {
             .await
         {
             (Some(answer), _) => Ok(answer),
-            (None, silent) => Err(self.nobody(&silent).await),
+            (None, errors) => Err(self.no_answer_error(&errors).await),
         }
     }
 
@@ -343,20 +353,20 @@ impl ApiClient {
     }
 
     /// Creates the error for the case that no API answers, with the reason and the remedy for each.
-    async fn nobody(&self, silent: &[ClientError]) -> CommandError {
-        let Some(last) = silent.last() else {
+    async fn no_answer_error(&self, errors: &[ClientError]) -> CommandError {
+        let Some(last) = errors.last() else {
             return CommandError::new(Exit::Usage, NO_API);
         };
-        let mut why = Vec::with_capacity(silent.len());
-        for error in silent {
+
+        let mut why = Vec::with_capacity(errors.len());
+        for error in errors {
             why.push(explain(error).await);
         }
-        let exit = self.exit_of(
-            silent
-                .iter()
-                .find(|error| self.exit_of(error) == Exit::Timeout)
-                .unwrap_or(last),
-        );
+
+        let timeout = errors
+            .iter()
+            .find(|error| self.exit_of(error) == Exit::Timeout);
+        let exit = self.exit_of(timeout.unwrap_or(last));
         let advice = match exit {
             Exit::Timeout => "give it more time with --timeout, or name another API with --api",
             _ => "name a running cluster with --api, or start one with `switchboard dev`",
@@ -406,22 +416,18 @@ impl ApiClient {
             Err(ClientError::Timeout { .. }) => return direct,
             Ok(_) | Err(_) => {}
         }
-        let path = format!(
-            "{path}{}directory_node={}",
-            if path.contains('?') { '&' } else { '?' },
-            node.id
-        );
-        for api in self
-            .apis()
-            .iter()
-            .filter(|api| **api != self.url(&node.api))
-        {
+
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let path = format!("{path}{separator}directory_node={}", node.id);
+        let node_url = self.url(&node.api);
+        for api in self.apis().iter().filter(|api| **api != node_url) {
             match self.get_at(api, &path, within).await {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => return Ok(answer),
                 Ok(_) => break,
                 Err(_) => {}
             }
         }
+
         direct
     }
 
@@ -432,12 +438,10 @@ impl ApiClient {
         path: &str,
         within: Duration,
     ) -> Result<ResponseStream, ClientError> {
-        let (url, within) = (
-            format!("{}{path}", self.url(api)),
-            self.timeout.unwrap_or(within),
-        );
+        let url = format!("{}{path}", self.url(api));
+        let within = self.timeout.unwrap_or(within);
         self.client
-            .stream(&url, self.headers(api), within, IDLE)
+            .stream(&url, self.headers(api), within, IDLE_TIMEOUT)
             .await
     }
 }

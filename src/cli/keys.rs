@@ -3,14 +3,12 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use axum::http::Method;
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 
-use super::completion::Name;
-use super::http::{ApiClient, WITHIN, encoded};
+use super::completion::NameKind;
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, Exit, times};
 
@@ -47,7 +45,7 @@ pub enum KeysVerb {
     /// Revoke a key. Requests with it are refused from then on
     Revoke {
         /// Name of the key
-        #[arg(add = Name::Key)]
+        #[arg(add = NameKind::Key)]
         name: String,
         /// Revoke the last admin key without a question. Only a terminal gets the question
         #[arg(long)]
@@ -105,46 +103,50 @@ pub(super) async fn run(args: &KeysArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/keys").await?;
     api.output.body(&answer.body)?;
+
     let list: KeyList<InApp<KeyDetails>> = print::body("keys list", &answer)?;
-    if api.output.is_text() {
-        let mut table = api.output.table(
-            &[
-                "name", "roles", "users", "topics", "rate", "until", "created",
-            ],
-            &[],
-        );
-        let all = |patterns: &[String]| {
-            if patterns.is_empty() {
-                String::from("all")
-            } else {
-                patterns.join(",")
-            }
-        };
-        for InApp { app, value: key } in list.keys {
-            let rate = Some(key.rate_per_second)
-                .filter(|rate| *rate > 0)
-                .map(|rate| format!("{rate}/s"));
-            let (users, topics) = (all(&key.users), all(&key.topics));
-            let roles = key.roles.join(",");
-            let name = app
-                .map(|app| format!("{app}/{}", key.name))
-                .unwrap_or(key.name);
-            table.row(
-                [
-                    name,
-                    roles,
-                    users,
-                    topics,
-                    or_none(rate),
-                    or_none(key.expires),
-                    key.created,
-                ],
-                [],
-            );
-        }
-        table.show()?;
+    if !api.output.is_text() {
+        return Ok(());
     }
-    Ok(())
+
+    let mut table = api.output.table(
+        &[
+            "name", "roles", "users", "topics", "rate", "until", "created",
+        ],
+        &[],
+    );
+    let all = |patterns: &[String]| {
+        if patterns.is_empty() {
+            String::from("all")
+        } else {
+            patterns.join(",")
+        }
+    };
+
+    for InApp { app, value: key } in list.keys {
+        let rate = Some(key.rate_per_second)
+            .filter(|rate| *rate > 0)
+            .map(|rate| format!("{rate}/s"));
+        let users = all(&key.users);
+        let topics = all(&key.topics);
+        let roles = key.roles.join(",");
+        let name = app
+            .map(|app| format!("{app}/{}", key.name))
+            .unwrap_or(key.name);
+        table.row(
+            [
+                name,
+                roles,
+                users,
+                topics,
+                or_none(rate),
+                or_none(key.expires),
+                key.created,
+            ],
+            [],
+        );
+    }
+    table.show()
 }
 
 async fn create(args: &CreateArgs) -> Result<(), CommandError> {
@@ -167,13 +169,15 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         users: users.clone(),
         topics: topics.clone(),
     };
+
     // A release without apps ignores the header, but refuses this field.
     let body =
         serde_json::to_vec(&InApp::new(api.app(), body)).expect("a body of ours has a JSON form");
     let answer = ApiClient::new(api)?
-        .post("/v1/keys", body.into(), None, WITHIN)
+        .post("/v1/keys", body.into(), None, ANSWER_TIMEOUT)
         .await?;
     api.output.body(&answer.body)?;
+
     let KeyCreated { key, details, .. } = print::body("keys create", &answer)?;
     if api.output.is_text() {
         // The key stands alone on stdout, so that a script can write it to a file.
@@ -196,6 +200,7 @@ async fn is_last_admin(name: &str, api: &ApiOptions) -> Result<bool, CommandErro
     let Ok(list) = serde_json::from_slice::<KeyList<InApp<KeyDetails>>>(&answer.body) else {
         return Ok(false);
     };
+
     let is_admin = |InApp { app, value: key }: &&InApp<KeyDetails>| {
         let has_ended = key
             .expires
@@ -205,12 +210,9 @@ async fn is_last_admin(name: &str, api: &ApiOptions) -> Result<bool, CommandErro
         let is_unlimited = app.is_none() && key.users.is_empty() && key.topics.is_empty();
         is_unlimited && !has_ended && key.roles.iter().any(|role| role == "admin")
     };
-    Ok(list
-        .keys
-        .iter()
-        .filter(is_admin)
-        .map(|key| &key.value.name)
-        .eq([name]))
+
+    let admins = list.keys.iter().filter(is_admin);
+    Ok(admins.map(|key| &key.value.name).eq([name]))
 }
 
 /// Warns before the last admin key ends, and asks a person at a terminal. Scripts go on.
@@ -222,6 +224,7 @@ fn confirm_last_admin(name: &str, yes: bool) -> Result<(), CommandError> {
     if yes || !(std::io::stdin().is_terminal() && std::io::stderr().is_terminal()) {
         return Ok(());
     }
+
     print::note("Revoke it? [y/N]");
     let answer = std::io::stdin()
         .lines()
@@ -241,14 +244,14 @@ async fn revoke(name: &str, yes: bool, api: &ApiOptions) -> Result<(), CommandEr
     if is_last_admin(name, api).await? {
         confirm_last_admin(name, yes)?;
     }
+
     let path = format!("/v1/keys/{}", encoded(name));
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = ApiClient::new(api)?.delete(&path).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("keys revoke", &answer));
     }
+
     // The answer of this route has no body.
     if api.output.is_text() {
         print::sentence(&format!("{name} is revoked"))

@@ -1,11 +1,9 @@
 //! `switchboard kick`: disconnects clients.
 
-use axum::http::Method;
-use bytes::Bytes;
 use clap::Args;
 use switchboard_wire::http::{DisconnectAnswer, DisconnectBody};
 
-use super::http::{ApiClient, WITHIN, encoded, query};
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded, query};
 use super::{ApiOptions, CommandError, Exit, print};
 
 /// Examples in the long help.
@@ -39,10 +37,10 @@ pub struct KickArgs {
 
 /// Closes connections. If there are none, the error is "not found".
 pub(super) async fn run(args: &KickArgs) -> Result<(), CommandError> {
-    let caller = ApiClient::new(&args.api)?;
+    let client = ApiClient::new(&args.api)?;
     match (&args.user, &args.connection) {
-        (_, Some(id)) => kick_one(args, &caller, id).await,
-        (Some(user), None) => kick_user(args, &caller, user).await,
+        (_, Some(id)) => kick_one(args, &client, id).await,
+        (Some(user), None) => kick_user(args, &client, user).await,
         (None, None) => Err(CommandError::new(
             Exit::Usage,
             "kick: name a user, or --connection ID",
@@ -50,19 +48,18 @@ pub(super) async fn run(args: &KickArgs) -> Result<(), CommandError> {
     }
 }
 
-async fn kick_one(args: &KickArgs, caller: &ApiClient, id: &str) -> Result<(), CommandError> {
+async fn kick_one(args: &KickArgs, client: &ApiClient, id: &str) -> Result<(), CommandError> {
     let query = query(&[
         ("code", Some(&args.code.to_string())),
         ("reason", args.reason.as_deref()),
     ]);
     let path = format!("/v1/connections/{}{query}", encoded(id));
-    let answer = caller
-        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = client.delete(&path).await?;
     if !answer.status.is_success() {
         args.api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("kick", &answer));
     }
+
     // The answer of this route has no body.
     if args.api.output.is_text() {
         print::line(format!("{id} is closed").as_bytes())
@@ -71,7 +68,7 @@ async fn kick_one(args: &KickArgs, caller: &ApiClient, id: &str) -> Result<(), C
     }
 }
 
-async fn kick_user(args: &KickArgs, caller: &ApiClient, user: &str) -> Result<(), CommandError> {
+async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<(), CommandError> {
     let body = DisconnectBody {
         code: Some(args.code),
         reason: args.reason.clone(),
@@ -80,8 +77,11 @@ async fn kick_user(args: &KickArgs, caller: &ApiClient, user: &str) -> Result<()
     };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
     let path = format!("/v1/users/{}/disconnect", encoded(user));
-    let answer = caller.post(&path, body.into(), None, WITHIN).await?;
+    let answer = client
+        .post(&path, body.into(), None, ANSWER_TIMEOUT)
+        .await?;
     args.api.output.body(&answer.body)?;
+
     let DisconnectAnswer {
         disconnected,
         pending,
@@ -98,6 +98,7 @@ async fn kick_user(args: &KickArgs, caller: &ApiClient, user: &str) -> Result<()
         );
         return Err(CommandError::new(Exit::NotFound, message));
     }
+
     if args.api.output.is_text() {
         print::line(closed(disconnected, &pending).as_bytes())?;
     }

@@ -3,7 +3,7 @@
 use clap::Args;
 use switchboard_wire::http::{LogoutAnswer, LogoutBody};
 
-use super::http::{ApiClient, WITHIN, encoded};
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::{ApiOptions, CommandError, print};
 
 /// Arguments of `logout`.
@@ -32,9 +32,10 @@ pub(super) async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
     let path = format!("/v1/users/{}/logout", encoded(&args.user));
     let answer = ApiClient::new(&args.api)?
-        .post(&path, body.into(), None, WITHIN)
+        .post(&path, body.into(), None, ANSWER_TIMEOUT)
         .await?;
     args.api.output.body(&answer.body)?;
+
     let LogoutAnswer {
         user,
         issued_before,

@@ -48,6 +48,7 @@ pub struct ManArgs {
 /// Prints a page, or writes all of them. `program` is the whole command line.
 pub fn run(args: &ManArgs, program: &Command) -> Result<(), CommandError> {
     let program = with_full_names(program.clone(), NAME);
+
     if let Some(dir) = &args.dir {
         let unwritten = |error: io::Error| {
             CommandError::new(
@@ -59,6 +60,7 @@ pub fn run(args: &ManArgs, program: &Command) -> Result<(), CommandError> {
         let written = write_all(&program, dir).map_err(unwritten)?;
         return print::line(format!("{written} pages are in {}", dir.display()).as_bytes());
     }
+
     let mut command = &program;
     for name in &args.command {
         command = command.find_subcommand(name).ok_or_else(|| {
@@ -74,6 +76,7 @@ pub fn run(args: &ManArgs, program: &Command) -> Result<(), CommandError> {
             )
         })?;
     }
+
     let mut text = Vec::new();
     page(command, &mut text).expect("memory takes every text");
     print::line(&text)
@@ -85,6 +88,7 @@ fn with_full_names(command: Command, name: &str) -> Command {
         .display_name(name.to_owned())
         .bin_name(name.replace('-', " "));
     let mut command = command.disable_help_subcommand(true);
+
     let below: Vec<String> = command
         .get_subcommands()
         .map(|verb| verb.get_name().to_owned())
@@ -103,10 +107,12 @@ fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
         command,
         &mut std::fs::File::create(dir.join(format!("{name}.1")))?,
     )?;
-    let below = command.get_subcommands().filter(|verb| !verb.is_hide_set());
-    below
-        .map(|verb| write_all(verb, dir))
-        .try_fold(1, |sum, written| Ok(sum + written?))
+
+    let mut pages = 1;
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+        pages += write_all(verb, dir)?;
+    }
+    Ok(pages)
 }
 
 /// Writes a page.
@@ -115,12 +121,14 @@ fn page(command: &Command, to: &mut dyn io::Write) -> io::Result<()> {
     let examples = command.get_after_long_help().map(ToString::to_string);
     let is_group = command.get_subcommands().next().is_some();
     let man = Man::new(with_common_options(command.clone()));
+
     // The library leaves out an empty date, so that the next argument would take its place.
     writeln!(
         to,
         ".TH {title} 1 \"\" \"{NAME} {}\" \"{MANUAL}\"",
         env!("CARGO_PKG_VERSION")
     )?;
+
     let mut text = Vec::new();
     man.render_name_section(&mut text)?;
     man.render_synopsis_section(&mut text)?;
@@ -129,12 +137,11 @@ fn page(command: &Command, to: &mut dyn io::Write) -> io::Result<()> {
         man.render_subcommands_section(&mut text)?;
     }
     man.render_options_section(&mut text)?;
+
     // The library puts an empty line between two breaks, which some readers warn about.
-    to.write_all(
-        String::from_utf8_lossy(&text)
-            .replace("\n.br\n\n.br\n", "\n.sp\n")
-            .as_bytes(),
-    )?;
+    let text = String::from_utf8_lossy(&text).replace("\n.br\n\n.br\n", "\n.sp\n");
+    to.write_all(text.as_bytes())?;
+
     let mut rest = Roff::new();
     if let Some(examples) = examples {
         rest.control("SH", ["EXAMPLES"]);
@@ -144,18 +151,17 @@ fn page(command: &Command, to: &mut dyn io::Write) -> io::Result<()> {
         }
         rest.control("fi", []);
     }
+
     rest.control("SH", ["EXIT STATUS"]);
     for (code, meaning) in EXIT_CODES {
         rest.control("TP", []);
         rest.text([bold(code)]);
         rest.text([roman(meaning)]);
     }
-    if title_of_parent(command).is_some() {
+
+    if let Some(parent) = title_of_parent(command) {
         rest.control("SH", ["SEE ALSO"]);
-        rest.text([
-            bold(title_of_parent(command).unwrap_or_default()),
-            roman("(1)"),
-        ]);
+        rest.text([bold(parent), roman("(1)")]);
     }
     rest.to_writer(to)
 }
@@ -182,6 +188,7 @@ fn common_options(command: &Command) -> Vec<Arg> {
             |arg: &Arg| arg.get_id() == option.get_id() && arg.get_help() == option.get_help();
         verb.get_arguments().any(same)
     };
+
     let options = verbs
         .first()
         .into_iter()

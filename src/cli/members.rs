@@ -13,7 +13,7 @@ use switchboard_wire::http::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::completion::Name;
+use super::completion::NameKind;
 use super::http::{Answer, ApiClient, COPY_WITHIN};
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, Exit, OutputOptions, store_state};
@@ -22,14 +22,14 @@ use super::{ApiOptions, CommandError, Exit, OutputOptions, store_state};
 const CHANGE_WITHIN: Duration = Duration::from_secs(25);
 
 /// Interval between checks while a new node catches up.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Time without progress after which catching up counts as failed.
 const STUCK_AFTER: Duration = Duration::from_secs(120);
 
 /// Missing entries up to which a learner counts as caught up. Under load, a few are always in
 /// transit.
-const CAUGHT_UP: u64 = 1000;
+const LAG_MAX: u64 = 1000;
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -80,7 +80,7 @@ pub enum MembersVerb {
     /// Make a learner a voter
     Promote {
         /// Id, host name or peer address of the node
-        #[arg(add = Name::Node)]
+        #[arg(add = NameKind::Node)]
         id: String,
         /// API and output format.
         #[command(flatten)]
@@ -90,7 +90,7 @@ pub enum MembersVerb {
     /// message store, that moves to another node first
     Remove {
         /// Id, host name or peer address of the node
-        #[arg(add = Name::Node)]
+        #[arg(add = NameKind::Node)]
         id: String,
         /// API and output format.
         #[command(flatten)]
@@ -99,7 +99,7 @@ pub enum MembersVerb {
     /// Make another voter the leader
     TransferLeader {
         /// Id, host name or peer address of the voter
-        #[arg(add = Name::Node)]
+        #[arg(add = NameKind::Node)]
         id: String,
         /// API and output format.
         #[command(flatten)]
@@ -112,6 +112,7 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
     let Some(verb) = &args.verb else {
         return list(&args.list).await;
     };
+
     match verb {
         MembersVerb::List { api } => list(api).await,
         MembersVerb::Add {
@@ -126,27 +127,18 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
             } else {
                 MemberRole::Learner
             };
-            add(
-                AddMemberBody {
-                    id: *id,
-                    peer: peer.clone(),
-                    role,
-                },
-                !no_wait,
-                api,
-            )
-            .await
+            let wanted = AddMemberBody {
+                id: *id,
+                peer: peer.clone(),
+                role,
+            };
+            add(wanted, !no_wait, api).await
         }
         MembersVerb::Promote { id, api } => {
             let id = id_of(id, api).await?;
-            let answer = change(
-                api,
-                Method::POST,
-                &format!("/v1/cluster/members/{id}/promote"),
-                Bytes::new(),
-            )
-            .await?;
-            tell(api, "members promote", &answer, |_: MemberAnswer| {
+            let path = format!("/v1/cluster/members/{id}/promote");
+            let answer = change(api, Method::POST, &path, Bytes::new()).await?;
+            print_answer(api, "members promote", &answer, |_: MemberAnswer| {
                 format!("node {id} is a voter")
             })
         }
@@ -155,14 +147,9 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
             let id = id_of(id, api).await?;
             let body = serde_json::to_vec(&TransferLeaderBody { to: id })
                 .expect("a body of ours has a JSON form");
-            let answer = change(
-                api,
-                Method::POST,
-                "/v1/cluster/transfer-leader",
-                body.into(),
-            )
-            .await?;
-            tell(
+            let path = "/v1/cluster/transfer-leader";
+            let answer = change(api, Method::POST, path, body.into()).await?;
+            print_answer(
                 api,
                 "members transfer-leader",
                 &answer,
@@ -175,6 +162,7 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
 /// Removes a node, and says what has become of the messages that it stored.
 async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
     let client = ApiClient::new(api)?;
+
     // The removal reports an API that fails, and works with a release that has no store.
     let store = client
         .get("/v1/message-store?consistency=cached")
@@ -184,6 +172,7 @@ async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
         store.and_then(|answer| serde_json::from_slice::<serde_json::Value>(&answer.body).ok());
     let store = store.filter(|store| store["node"] == id);
     let has_store = store.is_some();
+
     // The store may fall silent between its answer to this command and the removal.
     let has_answered =
         store.is_some_and(|store| store["state"] == "ready" || store["state"] == "full");
@@ -193,51 +182,47 @@ async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
             HeaderValue::from_static("true"),
         )
     });
+
     if has_store && api.output.is_text() {
         print::note(&format!(
             "node {id} has the message store, which moves first"
         ));
     }
-    let (path, within) = (
-        format!("/v1/cluster/members/{id}"),
-        if has_store {
-            COPY_WITHIN
-        } else {
-            CHANGE_WITHIN
-        },
-    );
+
+    let path = format!("/v1/cluster/members/{id}");
+    let within = if has_store {
+        COPY_WITHIN
+    } else {
+        CHANGE_WITHIN
+    };
     let answer = client
         .send(Method::DELETE, &path, Bytes::new(), keep, within)
         .await?;
     if has_store {
         store_state::warn_if_full(&client, answer.url()).await;
     }
-    tell(
-        api,
-        "members remove",
-        &answer,
-        |MemberRemoved {
-             member,
-             messages_kept,
-         }| {
-            let removed =
-                format!("node {id} is removed for ever; stop its process, if it still runs");
-            match (member.message.as_deref().map(print::visible), messages_kept) {
-                (Some(moved), Some(true)) => {
-                    format!("{moved}\n{removed}, and delete its data directory")
-                }
-                (Some(loss), _) => {
-                    format!("{removed}, and keep its data directory for now\n{loss}")
-                }
-                (None, _) if has_store => {
-                    format!(
-                        "{removed}, and keep its data directory for now\nits stored messages may not have gone along"
-                    )
-                }
-                (None, _) => format!("{removed}, and delete its data directory"),
+
+    let sentence = |MemberRemoved {
+                        member,
+                        messages_kept,
+                    }| {
+        let removed = format!("node {id} is removed for ever; stop its process, if it still runs");
+        match (member.message.as_deref().map(print::visible), messages_kept) {
+            (Some(moved), Some(true)) => {
+                format!("{moved}\n{removed}, and delete its data directory")
             }
-        },
-    )
+            (Some(loss), _) => {
+                format!("{removed}, and keep its data directory for now\n{loss}")
+            }
+            (None, _) if has_store => {
+                format!(
+                    "{removed}, and keep its data directory for now\nits stored messages may not have gone along"
+                )
+            }
+            (None, _) => format!("{removed}, and delete its data directory"),
+        }
+    };
+    print_answer(api, "members remove", &answer, sentence)
 }
 
 /// Id of the member with this id, host name or peer address.
@@ -246,6 +231,7 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
     if let Ok(id) = name.parse() {
         return Ok(id);
     }
+
     let cluster: Cluster = print::body("members", &ApiClient::new(api)?.get("/v1/cluster").await?)?;
     let listed = |members: &[&Member]| {
         members
@@ -254,6 +240,7 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
             .collect::<Vec<_>>()
             .join(", ")
     };
+
     let all: Vec<&Member> = cluster.members.iter().collect();
     let named: Vec<&Member> = all
         .iter()
@@ -277,15 +264,20 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
 }
 
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
-    let caller = ApiClient::new(api)?;
-    let answer = caller.get("/v1/cluster").await?;
+    let client = ApiClient::new(api)?;
+    let answer = client.get("/v1/cluster").await?;
     let cluster: Cluster = match print::body("members list", &answer) {
         Ok(cluster) => cluster,
-        Err(error) => return api.output.body(&answer.body).and(Err(error)),
+        Err(error) => {
+            api.output.body(&answer.body)?;
+            return Err(error);
+        }
     };
-    let store = store_state::ask(&caller, answer.url()).await;
+
+    let store = store_state::ask(&client, answer.url()).await;
     api.output
         .body(&store_state::added_to(&answer.body, &store))?;
+
     if api.output.is_text() {
         print::line(votes(&cluster).as_bytes())?;
         show(&cluster, api.output)?;
@@ -307,6 +299,7 @@ pub(super) fn votes(cluster: &Cluster) -> String {
     } else {
         ""
     };
+
     format!(
         "{voters} voters, {} must answer   {learners} learners{changing}",
         cluster.quorum
@@ -333,6 +326,7 @@ pub(super) fn show(cluster: &Cluster, output: OutputOptions) -> Result<(), Comma
         table.row(cells, []);
     }
     table.show()?;
+
     for member in &cluster.members {
         if let Some(free) = member.short_of_space {
             let free = bytesize::ByteSize(free);
@@ -358,7 +352,7 @@ async fn change(
 }
 
 /// Prints the body, or a sentence about it.
-fn tell<T: serde::de::DeserializeOwned>(
+fn print_answer<T: serde::de::DeserializeOwned>(
     api: &ApiOptions,
     what: &str,
     answer: &Answer,
@@ -378,9 +372,12 @@ async fn add(wanted: AddMemberBody, waits: bool, api: &ApiOptions) -> Result<(),
     let before = member_already(&wanted, api).await;
     let body = Bytes::from(serde_json::to_vec(&wanted).expect("a body of ours has a JSON form"));
     let mut answer = change(api, Method::POST, "/v1/cluster/members", body.clone()).await?;
-    if let Some(member) = before.filter(|_| answer.status == StatusCode::OK) {
-        return tell_of_member(member, api);
+    if let Some(listed) = before
+        && answer.status == StatusCode::OK
+    {
+        return print_listed_member(&listed, api);
     }
+
     let caught_up = if waits && answer.status.is_success() {
         if answer.status == StatusCode::ACCEPTED || wanted.role == MemberRole::Learner {
             catch_up(wanted.id, api).await?;
@@ -392,40 +389,48 @@ async fn add(wanted: AddMemberBody, waits: bool, api: &ApiOptions) -> Result<(),
     } else {
         ""
     };
-    tell(
-        api,
-        "members add",
-        &answer,
-        |MemberAnswer { id, role, .. }| match role {
-            MemberRole::Voter => format!("node {id} is a voter"),
-            _ if wanted.role == MemberRole::Voter => {
-                format!(
-                    "node {id} is a learner{caught_up}; when it has caught up: switchboard members promote {id}"
-                )
-            }
-            _ => format!(
-                "node {id} is a learner{caught_up}; to let it vote: switchboard members promote {id}"
-            ),
-        },
-    )
+
+    let sentence = |MemberAnswer { id, role, .. }| match role {
+        MemberRole::Voter => format!("node {id} is a voter"),
+        _ if wanted.role == MemberRole::Voter => {
+            format!(
+                "node {id} is a learner{caught_up}; when it has caught up: switchboard members promote {id}"
+            )
+        }
+        _ => format!(
+            "node {id} is a learner{caught_up}; to let it vote: switchboard members promote {id}"
+        ),
+    };
+    print_answer(api, "members add", &answer, sentence)
+}
+
+/// Member, and the revision of the list that shows it.
+struct ListedMember {
+    member: Member,
+    revision: u64,
 }
 
 /// Returns the node if it is listed with this address, and needs neither a change nor a wait. The
 /// list only chooses the words: it also shows a member that has just lost its data directory, which
 /// the leader finds out when it gets the request.
-async fn member_already(wanted: &AddMemberBody, api: &ApiOptions) -> Option<(Member, u64)> {
+async fn member_already(wanted: &AddMemberBody, api: &ApiOptions) -> Option<ListedMember> {
     let answer = ApiClient::new(api).ok()?.get("/v1/cluster").await.ok()?;
     let cluster: Cluster = print::body("members add", &answer).ok()?;
+
     let member = cluster
         .members
         .into_iter()
         .find(|member| member.id == wanted.id && member.peer == wanted.peer)?;
     let is_done =
         member.role == "voter" || (wanted.role == MemberRole::Learner && member.state != "unknown");
-    is_done.then_some((member, cluster.applied))
+    is_done.then_some(ListedMember {
+        member,
+        revision: cluster.applied,
+    })
 }
 
-fn tell_of_member((member, revision): (Member, u64), api: &ApiOptions) -> Result<(), CommandError> {
+fn print_listed_member(listed: &ListedMember, api: &ApiOptions) -> Result<(), CommandError> {
+    let member = &listed.member;
     let id = member.id;
     let (role, message) = if member.role == "voter" {
         (
@@ -443,26 +448,29 @@ fn tell_of_member((member, revision): (Member, u64), api: &ApiOptions) -> Result
             format!("node {id} is a member already: a learner{lag}; {promote}"),
         )
     };
+
     if api.output.is_text() {
         return print::line(message.as_bytes());
     }
     api.output.value(&MemberAnswer {
         id,
         role,
-        revision,
+        revision: listed.revision,
         message: Some(message),
     })
 }
 
 /// Waits until a new node has caught up, and shows the progress on a terminal.
 async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
-    let caller = ApiClient::new(api)?;
-    let shows = io::stderr().is_terminal();
-    let (mut least, mut moved) = (u64::MAX, Instant::now());
+    let client = ApiClient::new(api)?;
+    let shows_progress = io::stderr().is_terminal();
+    let mut least_lag = u64::MAX;
+    let mut last_progress = Instant::now();
+
     loop {
         // The request fails during a change of leader. That is temporary, or `STUCK_AFTER` ends the
         // wait.
-        let cluster = caller
+        let cluster = client
             .get("/v1/cluster")
             .await
             .and_then(|answer| print::body::<Cluster>("members add", &answer));
@@ -472,19 +480,24 @@ async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
         let lag = member
             .as_ref()
             .and_then(|member| member.lag.filter(|_| member.state != "unknown"));
-        if let Some(lag) = lag.filter(|lag| *lag < least) {
-            (least, moved) = (lag, Instant::now());
+        if let Some(lag) = lag
+            && lag < least_lag
+        {
+            least_lag = lag;
+            last_progress = Instant::now();
         }
-        if shows {
+
+        if shows_progress {
             let lag = lag.map_or_else(
                 || String::from("it does not answer yet"),
                 |lag| format!("{lag} entries to go"),
             );
             print::progress(&format!("node {id} catches up: {lag}"));
         }
-        let done = lag.is_some_and(|lag| lag <= CAUGHT_UP);
-        let stuck = moved.elapsed() > STUCK_AFTER;
-        if shows && (done || stuck) {
+
+        let done = lag.is_some_and(|lag| lag <= LAG_MAX);
+        let stuck = last_progress.elapsed() > STUCK_AFTER;
+        if shows_progress && (done || stuck) {
             print::note("");
         }
         if done {
@@ -496,6 +509,7 @@ async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
             );
             return Err(CommandError::new(Exit::Failed, message));
         }
-        sleep(LOOK_EVERY).await;
+
+        sleep(POLL_INTERVAL).await;
     }
 }

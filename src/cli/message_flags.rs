@@ -18,6 +18,7 @@ pub(super) fn data(
         (None, Some(file)) => (file.display().to_string(), read(file)?),
         (None, None) => return Ok(None),
     };
+
     RawValue::from_string(text.trim().to_owned())
         .map(Some)
         .map_err(|error| {
@@ -36,6 +37,7 @@ pub(super) fn named(flag: &str, names: &[String]) -> Result<Vec<String>, Command
         .map(|name| name.trim())
         .filter(|name| !name.is_empty());
     let given: Vec<String> = given.map(str::to_owned).collect();
+
     if given.is_empty() && !names.is_empty() {
         return Err(CommandError::new(
             Exit::Usage,
@@ -52,6 +54,7 @@ fn read(file: &Path) -> Result<String, CommandError> {
     } else {
         std::fs::File::open(file).and_then(|mut file| file.read_to_end(&mut bytes))
     };
+
     let failed =
         |why: &str| CommandError::new(Exit::Failed, format!("--file {}: {why}", file.display()));
     read.map_err(|error| {

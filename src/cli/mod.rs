@@ -17,7 +17,7 @@ mod check;
 mod completion;
 mod connections;
 mod drain;
-mod failed;
+mod error;
 mod first_commands;
 mod force_new_cluster;
 mod gateways;
@@ -64,8 +64,8 @@ pub use cert::{CertArgs, CertOwner, CertVerb};
 pub use check::CheckArgs;
 pub use completion::{CompletionArgs, SHELL_VARIABLE, answer as answer_shell};
 pub use connections::{ConnectionsArgs, ConnectionsVerb};
-pub use failed::{CommandError, Exit};
-pub(crate) use first_commands::FirstCommands;
+pub use error::{CommandError, Exit};
+pub(crate) use first_commands::{ClientAccess, FirstCommands};
 pub use force_new_cluster::ForceNewClusterArgs;
 pub use gateways::{GatewaysArgs, GatewaysVerb};
 pub use health::{HealthArgs, run as check_health};
@@ -185,6 +185,7 @@ impl ClientVerb {
             Self::ForceNewCluster(args) => force_new_cluster::run(&args).await,
             Self::Completion(args) => completion::run(&args),
         };
+
         match done {
             Ok(()) => Exit::Done,
             Err(failed) => {

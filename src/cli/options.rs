@@ -17,7 +17,7 @@ use switchboard_directory::limits::is_app_key;
 use switchboard_runtime::net::http::Authorities;
 use switchboard_runtime::secret_file::read_secret;
 
-use super::completion::Name;
+use super::completion::NameKind;
 use super::profiles::Profile;
 use super::{CommandError, Exit, OutputOptions, times};
 
@@ -77,7 +77,7 @@ struct ApiFlags {
     #[arg(long, value_name = "ID", env = "SWITCHBOARD_APP", value_parser = app_id)]
     app: Option<String>,
     /// Profile with the URL and the key of an API, see `switchboard profiles`
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_PROFILE", add = Name::Profile)]
+    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_PROFILE", add = NameKind::Profile)]
     profile: Option<String>,
 
     /// Maximum wait for an answer, such as 5s or 500ms. After that, the exit code is 5
@@ -173,17 +173,14 @@ impl Args for ApiOptions {
 
 impl FromArgMatches for ApiOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let [api, key, key_file] = [("api", API), ("key", KEY), ("key_file", KEY_FILE)]
-            .map(|(id, variable)| Source::of(matches, id, variable));
         let flags = ApiFlags::from_arg_matches(matches)?;
-        let (timeout, output) = (flags.timeout, flags.output);
         Ok(Self {
+            api: Source::of(matches, "api", API),
+            key: Source::of(matches, "key", KEY),
+            key_file: Source::of(matches, "key_file", KEY_FILE),
+            timeout: flags.timeout,
+            output: flags.output,
             flags,
-            api,
-            key,
-            key_file,
-            timeout,
-            output,
         })
     }
 
@@ -216,12 +213,11 @@ impl ApiOptions {
             timeout: None,
             output,
         };
-        let [key, key_file] = [Source::Default; 2];
         Self {
             flags,
             api: Source::Flag,
-            key,
-            key_file,
+            key: Source::Default,
+            key_file: Source::Default,
             timeout: None,
             output,
         }
@@ -250,36 +246,39 @@ impl ApiOptions {
         let profile = Profile::chosen(self.flags.profile.as_deref())?;
         if let Some(file) = &profile.ca_file {
             // --ca-file has been applied already, and overrides this one.
-            let authorities = Authorities::read(file);
-            authorities
-                .map_err(|error| {
-                    CommandError::new(Exit::Usage, format!("ca_file of the profile: {error}"))
-                })?
-                .trust();
+            let authorities = Authorities::read(file).map_err(|error| {
+                CommandError::new(Exit::Usage, format!("ca_file of the profile: {error}"))
+            })?;
+            authorities.trust();
         }
+
         self.with(profile)
     }
 
     /// API to call, with this profile.
     pub(super) fn with(&self, profile: Profile) -> Result<Endpoint, CommandError> {
-        let key = match self.key_from(Source::Flag)? {
-            Some(key) => Some(key),
-            None => match self.key_from(Source::Environment)? {
-                Some(key) => Some(key),
-                None => profile
-                    .key()?
-                    .map_or_else(|| self.key_from(Source::Default), |key| Ok(Some(key)))?,
-            },
-        };
+        let key = self.strongest_key(&profile)?;
         let is_of_profile = self.api == Source::Default && !profile.api.is_empty();
-        Ok(Endpoint {
-            apis: if is_of_profile {
-                profile.api
-            } else {
-                self.flags.api.clone()
-            },
-            key,
-        })
+        let apis = if is_of_profile {
+            profile.api
+        } else {
+            self.flags.api.clone()
+        };
+
+        Ok(Endpoint { apis, key })
+    }
+
+    /// Key of the strongest source that has one.
+    fn strongest_key(&self, profile: &Profile) -> Result<Option<KeyText>, CommandError> {
+        for source in [Source::Flag, Source::Environment] {
+            if let Some(key) = self.key_from(source)? {
+                return Ok(Some(key));
+            }
+        }
+        if let Some(key) = profile.key()? {
+            return Ok(Some(key));
+        }
+        self.key_from(Source::Default)
     }
 
     /// Key that was given by this source, as text or in a file.
@@ -294,6 +293,7 @@ impl ApiOptions {
             .key_file
             .as_deref()
             .filter(|_| self.key_file == source);
+
         match (text, file) {
             (Some(_), Some(_)) if source == Source::Flag => Err(CommandError::new(
                 Exit::Usage,
@@ -302,7 +302,8 @@ impl ApiOptions {
             (Some(key), _) => Ok(Some(key.clone())),
             (None, Some(file)) => {
                 let key = KeyText::read(file)?;
-                Ok(Some(key).filter(|key| source != Source::Default || !key.0.starts_with(PEM)))
+                let is_signing_key = source == Source::Default && key.0.starts_with(PEM);
+                Ok(if is_signing_key { None } else { Some(key) })
             }
             (None, None) => Ok(None),
         }

@@ -82,10 +82,12 @@ impl OutputOptions {
         let is_wide = self.format == Output::Wide;
         let mut cells = comfy_table::Table::new();
         cells.load_style(NOTHING);
+
         if !self.no_headers {
             let wide = wide.iter().filter(|_| is_wide);
             cells.set_header(columns.iter().chain(wide).map(|name| name.to_uppercase()));
         }
+
         Table { cells, is_wide }
     }
 }

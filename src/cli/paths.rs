@@ -30,6 +30,7 @@ pub(super) fn check_data_dir(flag: &str, dir: &Path) -> Result<(), CommandError>
             _ => format!("the directory can't be read: {error}"),
         },
     };
+
     Err(CommandError::new(
         Exit::Failed,
         format!("{flag} {shown}: {why}"),
@@ -53,6 +54,7 @@ pub(super) fn check_backup(file: &Path, verb: &str) -> Result<(), CommandError> 
             _ => format!("the file can't be read: {error}"),
         },
     };
+
     Err(CommandError::new(
         Exit::Failed,
         format!("{}: {why}", file.display()),
@@ -76,7 +78,8 @@ mod tests {
     #[test]
     fn what_is_wrong_with_a_path_reads_differently() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, missing) = (dir.path().join("file"), dir.path().join("missing"));
+        let file = dir.path().join("file");
+        let missing = dir.path().join("missing");
         std::fs::write(&file, "").unwrap();
         let refused = |path: &Path| check_data_dir("--data-dir", path).unwrap_err().message;
         for (path, why) in [

@@ -18,21 +18,20 @@ const NONE: &str = "-";
 /// # Errors
 /// When writing fails. If the reader has closed the pipe, the error ends the verb with success.
 pub fn line(bytes: &[u8]) -> Result<(), CommandError> {
-    let mut to = io::stdout().lock();
-    let written = to.write_all(bytes).and_then(|()| {
-        if bytes.ends_with(b"\n") {
-            Ok(())
-        } else {
-            to.write_all(b"\n")
-        }
-    });
-    written
-        .and_then(|()| to.flush())
-        .map_err(|error| match error.kind() {
-            // The reader has read enough, as `head` does. That is no failure.
-            io::ErrorKind::BrokenPipe => CommandError::new(Exit::Done, ""),
-            _ => CommandError::new(Exit::Failed, format!("can't write to stdout: {error}")),
-        })
+    write_line(bytes).map_err(|error| match error.kind() {
+        // The reader has read enough, as `head` does. That is no failure.
+        io::ErrorKind::BrokenPipe => CommandError::new(Exit::Done, ""),
+        _ => CommandError::new(Exit::Failed, format!("can't write to stdout: {error}")),
+    })
+}
+
+fn write_line(bytes: &[u8]) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(bytes)?;
+    if !bytes.ends_with(b"\n") {
+        stdout.write_all(b"\n")?;
+    }
+    stdout.flush()
 }
 
 /// Writes a line to stderr. Errors are ignored, because a closed terminal or pipe must not affect
@@ -53,8 +52,9 @@ pub(super) fn body<T: DeserializeOwned>(what: &str, answer: &Answer) -> Result<T
     if !answer.status.is_success() {
         return Err(CommandError::of_answer(what, answer));
     }
+
     serde_json::from_slice(&answer.body).map_err(|error| {
-        CommandError::of_stranger(
+        CommandError::of_foreign_answer(
             what,
             answer,
             &format!("gave an answer that can't be read ({error})"),
@@ -70,6 +70,7 @@ pub(super) fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(is_hidden) {
         return Cow::Borrowed(text);
     }
+
     let escaped = |c: char| {
         if is_hidden(c) {
             c.escape_default().to_string()

@@ -10,7 +10,7 @@ use serde_json::json;
 use switchboard_runtime::net::http::without_secrets;
 use switchboard_runtime::net::{TextFileError, read_text};
 
-use super::completion::Name;
+use super::completion::NameKind;
 use super::options::KeyText;
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
@@ -54,13 +54,13 @@ pub enum ProfilesVerb {
     /// Use a profile for all commands that name none
     Use {
         /// Name of the profile
-        #[arg(add = Name::Profile)]
+        #[arg(add = NameKind::Profile)]
         name: String,
     },
     /// Remove a profile
     Remove {
         /// Name of the profile
-        #[arg(add = Name::Profile)]
+        #[arg(add = NameKind::Profile)]
         name: String,
     },
 }
@@ -119,6 +119,7 @@ fn one_or_many<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Err
         One(String),
         Many(Vec<String>),
     }
+
     Texts::deserialize(from).map(|texts| match texts {
         Texts::One(text) => vec![text],
         Texts::Many(texts) => texts,
@@ -153,6 +154,7 @@ fn path() -> Option<PathBuf> {
     };
     let config = || variable("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     let home = || variable("HOME").map(|home| home.join(".config"));
+
     variable(FILE).or_else(|| config().or_else(home).map(|folder| folder.join(FILE_BELOW)))
 }
 
@@ -172,6 +174,7 @@ impl ProfileFile {
         {
             return Ok(Self::default());
         }
+
         let text = read_text(path).map_err(|error: TextFileError| refused(error.to_string()))?;
         // The message of the parser may quote a key, so only its position is shown.
         toml::from_str(&text).map_err(|error| {
@@ -196,6 +199,7 @@ impl ProfileFile {
             )
         };
         let text = toml::to_string(self).expect("profiles have a TOML form");
+
         // A link to the file stays one.
         let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let folder = path
@@ -203,16 +207,15 @@ impl ProfileFile {
             .filter(|folder| !folder.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
         std::fs::create_dir_all(folder).map_err(unwritable)?;
+
         // A temporary file has the mode 0600.
-        let mut aside = tempfile::Builder::new()
+        let mut temporary = tempfile::Builder::new()
             .prefix(".profiles-")
             .tempfile_in(folder)
             .map_err(unwritable)?;
-        aside
-            .write_all(text.as_bytes())
-            .and_then(|()| aside.as_file().sync_all())
-            .map_err(unwritable)?;
-        aside
+        temporary.write_all(text.as_bytes()).map_err(unwritable)?;
+        temporary.as_file().sync_all().map_err(unwritable)?;
+        temporary
             .persist(&path)
             .map_err(|error| unwritable(error.error))?;
         Ok(())
@@ -222,6 +225,7 @@ impl ProfileFile {
         let Some(name) = name.map(str::to_owned).or_else(|| self.current.take()) else {
             return Ok(Profile::default());
         };
+
         self.profiles
             .remove(&name)
             .ok_or_else(|| self.missing(&name, path))
@@ -234,6 +238,7 @@ impl ProfileFile {
         } else {
             known.join(", ")
         };
+
         let why = format!(
             "there is no profile {name:?} in {}; it has: {known}",
             path.display()
@@ -249,6 +254,7 @@ pub(super) fn run(args: &ProfilesArgs) -> Result<(), CommandError> {
     let Some(verb) = &args.verb else {
         return list(&file, args.list);
     };
+
     match verb {
         ProfilesVerb::List { output } => return list(&file, *output),
         ProfilesVerb::Save(args) => {
@@ -267,6 +273,7 @@ pub(super) fn run(args: &ProfilesArgs) -> Result<(), CommandError> {
         }
     }
     file.write(&path)?;
+
     match verb {
         ProfilesVerb::Save(SaveArgs { name, .. }) => {
             let file = path.display();
@@ -291,6 +298,7 @@ fn profile(args: &SaveArgs) -> Result<Profile, CommandError> {
         key_file,
         ca_file,
     } = args;
+
     let refused = |why: &str| CommandError::new(Exit::Usage, format!("profiles save: {why}"));
     if name.is_empty() || name == "current" || name.chars().any(char::is_control) {
         return Err(refused("choose another name; this one can't be a profile"));
@@ -301,6 +309,7 @@ fn profile(args: &SaveArgs) -> Result<Profile, CommandError> {
     if let Some(file) = key_file {
         KeyText::read(file)?;
     }
+
     // The profile is also used from other directories.
     let absolute =
         |path: &PathBuf| std::path::absolute(path).map_err(|error| refused(&error.to_string()));
@@ -308,6 +317,7 @@ fn profile(args: &SaveArgs) -> Result<Profile, CommandError> {
     let ca_file = ca_file.as_ref().map(absolute).transpose()?;
     // The configuration file can have a key, too.
     let key = key.clone().filter(|_| key_file.is_none());
+
     Ok(Profile {
         api: api.clone(),
         key,
@@ -334,6 +344,7 @@ fn list(file: &ProfileFile, output: OutputOptions) -> Result<(), CommandError> {
         return output
             .value(&json!({ "current": file.current, "profiles": profiles.collect::<Vec<_>>() }));
     }
+
     let mut table = output.table(&["", "name", "api", "key", "ca file"], &[]);
     for (name, profile) in &file.profiles {
         let mark = if file.current.as_ref() == Some(name) {
@@ -351,6 +362,7 @@ fn list(file: &ProfileFile, output: OutputOptions) -> Result<(), CommandError> {
             .ca_file
             .as_ref()
             .map(|file| file.display().to_string());
+
         table.row(
             [
                 mark.to_owned(),

@@ -12,7 +12,7 @@ use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::http::{PushAnswer, PushOutcome};
 use switchboard_wire::peer::{Ack, ReplyError};
 
-use super::http::{ApiClient, WITHIN, encoded};
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::message_flags::{self, named};
 use super::print::{self, or_none};
 use super::times::duration;
@@ -77,6 +77,24 @@ pub enum PushTarget {
     },
 }
 
+impl PushTarget {
+    fn message(&self) -> &MessageArgs {
+        match self {
+            Self::User { message, .. }
+            | Self::Connection { message, .. }
+            | Self::Topic { message, .. }
+            | Self::All { message, .. } => message,
+        }
+    }
+
+    fn pace(&self) -> RateArgs {
+        match self {
+            Self::User { .. } | Self::Connection { .. } => RateArgs::default(),
+            Self::Topic { pace, .. } | Self::All { pace, .. } => *pace,
+        }
+    }
+}
+
 /// Rate limit of a push to many connections.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct RateArgs {
@@ -96,16 +114,16 @@ pub struct StoreArgs {
 
 /// Fields of an answer that [`PushAnswer`] has no place for.
 #[derive(Debug, Deserialize)]
-struct LaterFields {
+struct ExtraFields {
     position: Option<String>,
     offline: Option<bool>,
     #[serde(default)]
     reply_errors: u64,
-    results: Vec<LaterResultFields>,
+    results: Vec<ExtraResultFields>,
 }
 
 #[derive(Debug, Deserialize)]
-struct LaterResultFields {
+struct ExtraResultFields {
     connection: String,
     reply_error: Option<ReplyError>,
 }
@@ -179,37 +197,21 @@ impl From<AckArg> for Ack {
 
 /// Pushes a message. It is an error if the message is not stored and no target was reached.
 pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
-    let unpaced = RateArgs::default();
-    let (what, path, pace, message) = match &args.target {
-        PushTarget::User { user, message } => (
-            &**user,
-            format!("/v1/users/{}/push", encoded(user)),
-            unpaced,
-            message,
-        ),
-        PushTarget::Connection { id, message } => (
-            &**id,
-            format!("/v1/connections/{}/push", encoded(id)),
-            unpaced,
-            message,
-        ),
-        PushTarget::Topic {
-            topic,
-            pace,
-            message,
-        } => (
-            &**topic,
-            format!("/v1/topics/{}/push", encoded(topic)),
-            *pace,
-            message,
-        ),
-        PushTarget::All { pace, message } => {
-            ("everybody", String::from("/v1/broadcast"), *pace, message)
+    let (receiver, path) = match &args.target {
+        PushTarget::User { user, .. } => (&**user, format!("/v1/users/{}/push", encoded(user))),
+        PushTarget::Connection { id, .. } => {
+            (&**id, format!("/v1/connections/{}/push", encoded(id)))
         }
+        PushTarget::Topic { topic, .. } => {
+            (&**topic, format!("/v1/topics/{}/push", encoded(topic)))
+        }
+        PushTarget::All { .. } => ("everybody", String::from("/v1/broadcast")),
     };
-    let what = format!("push to {what}");
+    let what = format!("push to {receiver}");
+
+    let message = args.target.message();
     let body = PushBody {
-        rate_per_s: pace.rate.into(),
+        rate_per_s: args.target.pace().rate.into(),
         ..body(message)?
     };
     let body = serde_json::to_vec(&body).expect("a push has a JSON form");
@@ -222,17 +224,25 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
         CommandError::new(Exit::Usage, "--idempotency-key: a key is one line of text")
     })?;
     let key = key.map(|key| (HeaderName::from_static("idempotency-key"), key));
+
     let answer = ApiClient::new(&message.api)?
         .with_timeout(None)
-        .post(&path, body.into(), key, message.ack_limit() + WITHIN)
+        .post(
+            &path,
+            body.into(),
+            key,
+            message.ack_limit() + ANSWER_TIMEOUT,
+        )
         .await?;
     message.api.output.body(&answer.body)?;
+
     let pushed: PushAnswer = print::body(&what, &answer)?;
-    let later: LaterFields = print::body(&what, &answer)?;
+    let extra: ExtraFields = print::body(&what, &answer)?;
     if message.api.output.is_text() {
-        show(&pushed, &later, message.api.output)?;
+        show(&pushed, &extra, message.api.output)?;
     }
-    let problem = match (later.position, message.storing.store, pushed.outcome) {
+
+    let problem = match (extra.position, message.storing.store, pushed.outcome) {
         (None, Some(true), _) => {
             "the message was not stored, because the API is of an earlier release"
         }
@@ -255,6 +265,7 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
     let data = message_flags::data(message.data.as_deref(), message.file.as_deref())?;
     let data = data
         .ok_or_else(|| CommandError::new(Exit::Usage, "give the message with --data or --file"))?;
+
     Ok(PushBody {
         data: Some(data),
         event: message.event.clone(),
@@ -270,7 +281,7 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
 
 fn show(
     pushed: &PushAnswer,
-    later: &LaterFields,
+    extra: &ExtraFields,
     output: OutputOptions,
 ) -> Result<(), CommandError> {
     let outcome = match pushed.outcome {
@@ -290,8 +301,9 @@ fn show(
         format!("{id}   {outcome}: {delivered} reached, {failed} not   revision {revision}")
             .as_bytes(),
     )?;
-    if let Some(position) = &later.position {
-        let presence = match later.offline {
+
+    if let Some(position) = &extra.position {
+        let presence = match extra.offline {
             Some(true) => "offline",
             Some(false) => "online",
             None => "not known whether anybody is online",
@@ -306,10 +318,12 @@ fn show(
             .as_bytes(),
         )?;
     }
-    show_reply_errors(later)?;
-    if later.position.is_some() && pushed.results.is_empty() {
+    show_reply_errors(extra)?;
+
+    if extra.position.is_some() && pushed.results.is_empty() {
         return Ok(());
     }
+
     let mut table = output.table(&["connection", "gateway", "status"], &["epoch", "reply"]);
     for target in &pushed.results {
         let status = serde_json::to_value(target.status).expect("a status has a JSON form");
@@ -324,12 +338,12 @@ fn show(
     table.show()
 }
 
-fn show_reply_errors(later: &LaterFields) -> Result<(), CommandError> {
-    let mut unlisted = later.reply_errors;
-    for LaterResultFields {
+fn show_reply_errors(extra: &ExtraFields) -> Result<(), CommandError> {
+    let mut unlisted = extra.reply_errors;
+    for ExtraResultFields {
         connection,
         reply_error,
-    } in &later.results
+    } in &extra.results
     {
         let why = match reply_error {
             None => continue,
@@ -342,10 +356,11 @@ fn show_reply_errors(later: &LaterFields) -> Result<(), CommandError> {
         print::sentence(&format!("{connection} acknowledged the message, but {why}"))?;
         unlisted = unlisted.saturating_sub(1);
     }
-    match unlisted {
-        0 => Ok(()),
-        _ => print::sentence(&format!(
+
+    if unlisted > 0 {
+        print::sentence(&format!(
             "further acknowledgements that lack their reply: {unlisted}"
-        )),
+        ))?;
     }
+    Ok(())
 }

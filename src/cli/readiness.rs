@@ -13,10 +13,10 @@ use super::http::{Answer, ApiClient, explain};
 use super::{ApiOptions, CommandError, Exit};
 
 /// Time limit for an answer. A process without a quorum answers after 2 s.
-const WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between two attempts.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Time for which a refused key is tried again. A new cluster is ready a moment before its leader
 /// has stored the first key.
@@ -34,11 +34,17 @@ pub enum Readiness {
 /// Reason why the cluster is not ready.
 enum NotReady {
     /// The next attempt may succeed.
-    Yet(String),
+    Transient(String),
     /// The key is unknown, perhaps only for a moment.
-    Key(CommandError),
+    KeyRefused(CommandError),
     /// No attempt will succeed.
-    Ever(CommandError),
+    Permanent(CommandError),
+}
+
+/// Refusal of the key that has lasted since its first occurrence.
+struct KeyRefusal {
+    retry_until: Deadline,
+    error: CommandError,
 }
 
 /// Waits until the cluster is in this state, and returns its client.
@@ -48,29 +54,32 @@ pub(super) async fn wait(
     limit: Duration,
 ) -> Result<ApiClient, CommandError> {
     let deadline = Deadline::after(limit);
-    let caller = client(api, deadline).await?.with_timeout(None);
+    let client = create_client(api, deadline).await?.with_timeout(None);
+
     let mut why = String::from("no process has answered yet");
-    let mut refusal: Option<(Deadline, CommandError)> = None;
+    let mut refusal: Option<KeyRefusal> = None;
     while !deadline.has_passed() {
-        match deadline.limit(look(&caller, wanted)).await {
-            Ok(Ok(())) => return Ok(caller),
-            Ok(Err(NotReady::Ever(failed))) => return Err(failed),
-            Ok(Err(NotReady::Key(failed))) => {
-                if refusal
-                    .get_or_insert((Deadline::after(FIRST_KEY_WITHIN), failed))
-                    .0
-                    .has_passed()
-                {
+        match deadline.limit(check(&client, wanted)).await {
+            Ok(Ok(())) => return Ok(client),
+            Ok(Err(NotReady::Permanent(failed))) => return Err(failed),
+            Ok(Err(NotReady::KeyRefused(error))) => {
+                let retry_until = Deadline::after(FIRST_KEY_WITHIN);
+                let first = refusal.get_or_insert(KeyRefusal { retry_until, error });
+                if first.retry_until.has_passed() {
                     break;
                 }
             }
-            Ok(Err(NotReady::Yet(reason))) => (why, refusal) = (reason, None),
+            Ok(Err(NotReady::Transient(reason))) => {
+                why = reason;
+                refusal = None;
+            }
             Err(_) => break,
         }
-        sleep(LOOK_EVERY.min(deadline.left())).await;
+        sleep(POLL_INTERVAL.min(deadline.left())).await;
     }
-    if let Some((_, failed)) = refusal {
-        return Err(failed);
+
+    if let Some(refusal) = refusal {
+        return Err(refusal.error);
     }
     let advice = "start the missing processes, or wait longer with --timeout";
     Err(CommandError::new(
@@ -80,7 +89,7 @@ pub(super) async fn wait(
 }
 
 /// Creates the client as soon as its key file exists: `standalone` writes that at its first start.
-async fn client(api: &ApiOptions, deadline: Deadline) -> Result<ApiClient, CommandError> {
+async fn create_client(api: &ApiOptions, deadline: Deadline) -> Result<ApiClient, CommandError> {
     loop {
         // In this order, so that a file which appears in between fails no attempt.
         match (api.missing_key_file(), ApiClient::new(api)) {
@@ -92,71 +101,66 @@ async fn client(api: &ApiOptions, deadline: Deadline) -> Result<ApiClient, Comma
                 );
                 return Err(CommandError::new(Exit::Timeout, message));
             }
-            (Some(_), Err(_)) => sleep(LOOK_EVERY.min(deadline.left())).await,
+            (Some(_), Err(_)) => sleep(POLL_INTERVAL.min(deadline.left())).await,
             (_, created) => return created,
         }
     }
 }
 
-/// Looks at the first API that answers.
-async fn look(caller: &ApiClient, wanted: Readiness) -> Result<(), NotReady> {
-    let mut silent = Vec::new();
-    for api in caller.apis() {
-        match caller.get_at(api, "/readyz", WITHIN).await {
-            Ok(answer) => return look_at(caller, api, answer, wanted).await,
+/// Checks the first API that answers.
+async fn check(client: &ApiClient, wanted: Readiness) -> Result<(), NotReady> {
+    let mut errors = Vec::new();
+    for api in client.apis() {
+        match client.get_at(api, "/readyz", ANSWER_TIMEOUT).await {
+            Ok(answer) => return check_at(client, api, answer, wanted).await,
             Err(error @ ClientError::Url { .. }) => {
-                return Err(NotReady::Ever(CommandError::new(
+                return Err(NotReady::Permanent(CommandError::new(
                     Exit::Usage,
                     format!("--api: {error}"),
                 )));
             }
-            Err(error) => silent.push(explain(&error).await),
+            Err(error) => errors.push(explain(&error).await),
         }
     }
-    if silent.is_empty() {
-        return Err(NotReady::Ever(CommandError::new(
+
+    if errors.is_empty() {
+        return Err(NotReady::Permanent(CommandError::new(
             Exit::Usage,
             "--api: name at least one URL",
         )));
     }
-    Err(NotReady::Yet(silent.join("; ")))
+    Err(NotReady::Transient(errors.join("; ")))
 }
 
-async fn look_at(
-    caller: &ApiClient,
+async fn check_at(
+    client: &ApiClient,
     api: &str,
     process: Response,
     wanted: Readiness,
 ) -> Result<(), NotReady> {
     // Without this route, as behind some proxies, the directory alone decides.
     if process.status.is_server_error() {
-        return Err(NotReady::Yet(reason(api, &process)));
+        return Err(NotReady::Transient(reason(api, &process)));
     }
+
     // A linearizable read proves that a majority confirms the process.
-    let answer = caller.get_at(api, "/v1/gateways", WITHIN).await;
-    let answer = answer.map_err(|error| NotReady::Yet(error.to_string()))?;
-    if matches!(
-        answer.status,
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
-    ) {
-        let not_ready = if answer.status == StatusCode::UNAUTHORIZED {
-            NotReady::Key
-        } else {
-            NotReady::Ever
-        };
-        return Err(not_ready(CommandError::of_answer(
-            "status",
-            &Answer::new(api, answer),
-        )));
+    let answer = client.get_at(api, "/v1/gateways", ANSWER_TIMEOUT).await;
+    let answer = answer.map_err(|error| NotReady::Transient(error.to_string()))?;
+    let refused = |answer| CommandError::of_answer("status", &Answer::new(api, answer));
+    match answer.status {
+        StatusCode::UNAUTHORIZED => return Err(NotReady::KeyRefused(refused(answer))),
+        StatusCode::FORBIDDEN => return Err(NotReady::Permanent(refused(answer))),
+        _ => {}
     }
-    let Some(list) = serde_json::from_slice::<Gateways>(&answer.body)
-        .ok()
-        .filter(|_| answer.status.is_success())
-    else {
-        return Err(NotReady::Yet(reason(api, &answer)));
+
+    let list = match serde_json::from_slice::<Gateways>(&answer.body) {
+        Ok(list) if answer.status.is_success() => list,
+        _ => return Err(NotReady::Transient(reason(api, &answer))),
     };
     if wanted == Readiness::Clients && list.gateways.iter().all(|gateway| gateway.draining) {
-        return Err(NotReady::Yet(String::from("no gateway accepts clients")));
+        return Err(NotReady::Transient(String::from(
+            "no gateway accepts clients",
+        )));
     }
     Ok(())
 }

@@ -97,10 +97,11 @@ pub(super) async fn run(args: &SnapshotArgs) -> Result<(), CommandError> {
         } => {
             let mut source = Source::open(file)?;
             let owner = OwnerChange::plan(data_dir);
-            let begun = offline::restore(&mut source.reader, data_dir, revisions.above());
-            let begun = begun.map_err(|error| source.failed(error))?;
+            let new_cluster = offline::restore(&mut source.reader, data_dir, revisions.above());
+            let new_cluster = new_cluster.map_err(|error| source.failed(error))?;
             super::paths::change_owner(&owner, data_dir);
-            show_begun(&begun, *output)
+
+            show_new_cluster(&new_cluster, *output)
         }
     }
 }
@@ -117,11 +118,13 @@ pub(super) fn failed(error: FilesError) -> CommandError {
 fn inspect(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
     let mut source = Source::open(file)?;
     let facts = offline::inspect(&mut source.reader).map_err(|error| source.failed(error))?;
+
     if output.is_text() {
         show(&facts)?;
     } else {
         output.value(&facts)?;
     }
+
     match &facts.damage {
         Some(damage) => Err(CommandError::new(
             Exit::Failed,
@@ -142,6 +145,7 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
         .iter()
         .map(|member| format!("{} {} {}", member.id, member.role, member.peer))
         .collect();
+
     print::facts([
         ("format", facts.format.to_string()),
         ("cluster", facts.cluster.clone()),
@@ -183,6 +187,7 @@ pub(super) fn warn_of_messages(messages: &MessageCarryover) {
     let MessageCarryover::NotKept { node, error } = messages else {
         return;
     };
+
     let why = error
         .as_ref()
         .map(|error| format!(" ({error})"))
@@ -195,18 +200,22 @@ pub(super) fn warn_of_messages(messages: &MessageCarryover) {
 }
 
 /// Prints the facts about a new cluster, and the next step.
-pub(super) fn show_begun(begun: &NewCluster, output: OutputOptions) -> Result<(), CommandError> {
-    if !begun.revision_from_clock {
+pub(super) fn show_new_cluster(
+    new_cluster: &NewCluster,
+    output: OutputOptions,
+) -> Result<(), CommandError> {
+    if !new_cluster.revision_from_clock {
         print::note(
             "the clock of this machine is not set, or is behind the revisions of the old cluster. If a cluster was \
              restored after this data was saved, repeat the command with --revision-above and its last revision",
         );
     }
-    warn_of_messages(&begun.messages);
+    warn_of_messages(&new_cluster.messages);
     if !output.is_text() {
-        return output.value(begun);
+        return output.value(new_cluster);
     }
-    let messages = match begun.messages {
+
+    let messages = match new_cluster.messages {
         MessageCarryover::None => "none",
         MessageCarryover::InRedis => "stay in Redis",
         MessageCarryover::Kept { gap: false } => "kept",
@@ -216,21 +225,25 @@ pub(super) fn show_begun(begun: &NewCluster, output: OutputOptions) -> Result<()
         MessageCarryover::NotKept { .. } => "not kept",
     };
     print::facts([
-        ("cluster", begun.cluster.clone()),
-        ("new cluster id", begun.cluster_id.clone()),
-        ("first revision", begun.revision.to_string()),
-        ("old cluster id", begun.old_cluster_id.clone()),
-        ("old revision", begun.old_revision.to_string()),
-        ("sessions ended", begun.sessions_ended.to_string()),
-        ("connections ended", begun.connections_ended.to_string()),
+        ("cluster", new_cluster.cluster.clone()),
+        ("new cluster id", new_cluster.cluster_id.clone()),
+        ("first revision", new_cluster.revision.to_string()),
+        ("old cluster id", new_cluster.old_cluster_id.clone()),
+        ("old revision", new_cluster.old_revision.to_string()),
+        ("sessions ended", new_cluster.sessions_ended.to_string()),
+        (
+            "connections ended",
+            new_cluster.connections_ended.to_string(),
+        ),
         ("stored messages", messages.to_owned()),
     ])?;
+
     let next = format!(
         "\nNever start a node of the old cluster again. With --nodes, start one node on this directory and all others \
          on empty ones. Otherwise start the first node of the new one, N, as\n  switchboard directory --id N \
          --cluster {} --data-dir {} --peers N=HOST:PORT …",
-        begun.cluster,
-        begun.data_dir.display()
+        new_cluster.cluster,
+        new_cluster.data_dir.display()
     );
     print::line(next.as_bytes())
 }

@@ -16,13 +16,13 @@ use super::readiness::{self, Readiness};
 use super::{ApiOptions, CommandError, Exit, OutputOptions, members, store_state};
 
 /// Time limit for an answer. A process without a quorum answers after 2 s.
-const WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Default time limit of `--wait`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Route with a linearizable read. A success proves that a majority confirms the process.
-const CONFIRMED: &str = "/v1/stats";
+const LINEARIZABLE_PATH: &str = "/v1/stats";
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -47,49 +47,46 @@ pub struct StatusArgs {
 /// Shows the directory nodes, the leader, the number of connections, and the message store. It is
 /// an error if there is no quorum; the state of the store does not change the exit code.
 pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
-    let caller = match args.wait {
+    let client = match args.wait {
         Some(wanted) => {
             readiness::wait(&args.api, wanted, args.api.timeout.unwrap_or(WAIT_MAX)).await?
         }
         None => ApiClient::new(&args.api)?,
     };
-    let mut found = find(&caller, args.api.output).await?;
-    let mut roll = None;
+
+    let mut found = first_report(&client, args.api.output).await?;
+    let mut probe = None;
     if !found.is_confirmed {
-        let called = RollCall::call(&caller, &found.cluster).await;
-        match called.confirmed_by {
+        let probed = MemberProbe::run(&client, &found.cluster).await;
+        match probed.confirmed_by {
             // Only the first process is cut off from the majority.
-            Some(api) => found = look(&caller, &api, true).await?,
-            None => roll = Some(called),
+            Some(api) => found = fetch_report(&client, &api, true).await?,
+            None => probe = Some(probed),
         }
     }
-    let store = store_state::ask(&caller, &found.api).await;
+
+    let store = store_state::ask(&client, &found.api).await;
     found.body = store_state::added_to(&found.body, &store);
-    if let Some(roll) = roll {
-        roll.correct(&mut found.cluster);
+
+    if let Some(probe) = probe {
+        probe.correct(&mut found.cluster);
         args.api
             .output
-            .body(&roll.json(&found.body, &found.cluster))?;
+            .body(&probe.json(&found.body, &found.cluster))?;
         if args.api.output.is_text() {
-            show(
-                &found,
-                &store,
-                &roll.count(&found.cluster),
-                &caller,
-                args.api.output,
-            )
-            .await?;
+            let count = probe.count(&found.cluster);
+            show(&found, &store, &count, &client, args.api.output).await?;
         }
-        let sentence = roll.sentence(
-            &found.cluster,
-            roll.obstacle(&caller, &found.cluster).await.as_deref(),
-        );
+
+        let obstacle = probe.obstacle(&client, &found.cluster).await;
+        let sentence = probe.sentence(&found.cluster, obstacle.as_deref());
         return Err(CommandError::new(Exit::NoQuorum, sentence));
     }
+
     args.api.output.body(&found.body)?;
     if args.api.output.is_text() {
         let leads = format!("leader {}", or_none(found.cluster.leader));
-        show(&found, &store, &leads, &caller, args.api.output).await?;
+        show(&found, &store, &leads, &client, args.api.output).await?;
     }
     if found.cluster.leader.is_none() {
         return Err(CommandError::new(
@@ -110,10 +107,13 @@ struct GroupReport {
 }
 
 /// Asks the APIs in order, until one answers.
-async fn find(caller: &ApiClient, output: OutputOptions) -> Result<GroupReport, CommandError> {
+async fn first_report(
+    client: &ApiClient,
+    output: OutputOptions,
+) -> Result<GroupReport, CommandError> {
     let mut failures = Vec::new();
-    for api in caller.apis() {
-        let read = match caller.get_at(api, CONFIRMED, WITHIN).await {
+    for api in client.apis() {
+        let read = match client.get_at(api, LINEARIZABLE_PATH, ANSWER_TIMEOUT).await {
             Err(error @ ClientError::Url { .. }) => {
                 return Err(CommandError::new(Exit::Usage, format!("--api: {error}")));
             }
@@ -132,19 +132,22 @@ async fn find(caller: &ApiClient, output: OutputOptions) -> Result<GroupReport, 
             }
             Ok(read) => read,
         };
-        match look(caller, api, read.status.is_success()).await {
+
+        match fetch_report(client, api, read.status.is_success()).await {
             Err(failed) if failed.exit == Exit::NoQuorum => {
                 failures.push(format!("{api}: {}", failed.message))
             }
             found => return found,
         }
     }
+
     if failures.is_empty() {
         return Err(CommandError::new(
             Exit::Usage,
             "--api: name at least one URL",
         ));
     }
+
     let message = format!(
         "no directory node answers ({}); start the cluster, or name one that runs with --api",
         failures.join("; ")
@@ -153,22 +156,18 @@ async fn find(caller: &ApiClient, output: OutputOptions) -> Result<GroupReport, 
     Err(CommandError::new(Exit::NoQuorum, message))
 }
 
-async fn look(
-    caller: &ApiClient,
+async fn fetch_report(
+    client: &ApiClient,
     api: &str,
     is_confirmed: bool,
 ) -> Result<GroupReport, CommandError> {
     let unreachable = |error: ClientError| CommandError::new(Exit::NoQuorum, error.to_string());
-    let answer = Answer::new(
-        api,
-        caller
-            .get_at(api, "/v1/cluster", WITHIN)
-            .await
-            .map_err(unreachable)?,
-    );
+    let answer = client.get_at(api, "/v1/cluster", ANSWER_TIMEOUT).await;
+    let answer = Answer::new(api, answer.map_err(unreachable)?);
     if let Some(why) = unavailable(&answer) {
         return Err(CommandError::new(Exit::NoQuorum, why));
     }
+
     let cluster: Cluster = print::body("status", &answer)?;
     // Between two leaders there is none, even if a majority confirmed the process before.
     let is_confirmed = is_confirmed && cluster.leader.is_some();
@@ -186,9 +185,11 @@ fn unavailable(answer: &Answer) -> Option<String> {
         answer.status,
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
     );
-    let body: ErrorBody = serde_json::from_slice(&answer.body)
-        .ok()
-        .filter(|_| refused)?;
+    if !refused {
+        return None;
+    }
+
+    let body: ErrorBody = serde_json::from_slice(&answer.body).ok()?;
     matches!(body.error.code, ErrorCode::Unavailable | ErrorCode::Timeout)
         .then_some(body.error.message)
 }
@@ -197,7 +198,7 @@ async fn show(
     found: &GroupReport,
     store: &MessageStoreReport,
     leads: &str,
-    caller: &ApiClient,
+    client: &ApiClient,
     output: OutputOptions,
 ) -> Result<(), CommandError> {
     let cluster = &found.cluster;
@@ -208,79 +209,88 @@ async fn show(
         members::votes(cluster)
     );
     print::line(head.as_bytes())?;
+
     // Cached counts are useful even without a quorum.
-    let stats = caller
-        .get_at(
-            &found.api,
-            "/v1/stats?all_apps=true&consistency=cached",
-            WITHIN,
-        )
-        .await;
-    let stats = stats.map(|stats| Answer::new(&found.api, stats));
-    let stats = stats.map_err(|error| CommandError::new(Exit::Failed, error.to_string()));
-    if let Ok(Stats {
-        connections,
-        users,
-        gateways,
-        revision,
-        ..
-    }) = stats.and_then(|stats| print::body("status", &stats))
+    let path = "/v1/stats?all_apps=true&consistency=cached";
+    if let Ok(answer) = client.get_at(&found.api, path, ANSWER_TIMEOUT).await
+        && let Ok(stats) = print::body::<Stats>("status", &Answer::new(&found.api, answer))
     {
         let counts = format!(
-            "{connections} connections   {users} users   {} gateways   revision {revision}",
-            gateways.len()
+            "{} connections   {} users   {} gateways   revision {}",
+            stats.connections,
+            stats.users,
+            stats.gateways.len(),
+            stats.revision
         );
         print::line(counts.as_bytes())?;
     }
+
     store_state::show(store)?;
     print::line(b"")?;
     members::show(cluster, output)
 }
 
 /// Reason why the process at the address of a member is not that member, as after a lost disk.
-async fn other_node(caller: &ApiClient, member: &Member) -> Option<String> {
-    let answer = Answer::new(
-        &member.api,
-        caller
-            .get_at(&member.api, "/v1/cluster", WITHIN)
-            .await
-            .ok()?,
-    );
+async fn other_node(client: &ApiClient, member: &Member) -> Option<String> {
+    let answer = client
+        .get_at(&member.api, "/v1/cluster", ANSWER_TIMEOUT)
+        .await;
+    let answer = Answer::new(&member.api, answer.ok()?);
+
     // A member answers this route without a majority, too. An empty node lacks the keys for it.
-    unavailable(&answer).or_else(|| {
-        let node = serde_json::from_slice::<Cluster>(&answer.body)
-            .ok()?
-            .node
-            .filter(|node| *node != member.id)?;
-        Some(format!("node {node} runs in its place, without its data"))
-    })
+    if let Some(why) = unavailable(&answer) {
+        return Some(why);
+    }
+
+    let node = serde_json::from_slice::<Cluster>(&answer.body).ok()?.node?;
+    (node != member.id).then(|| format!("node {node} runs in its place, without its data"))
 }
 
-/// Members that answer this command.
-struct RollCall {
-    /// Ids of members that do not answer, with the reasons.
-    absentees: Vec<(u64, String)>,
+/// Member that does not answer.
+struct AbsentMember {
+    id: u64,
+    why: String,
+}
+
+/// Number of voters that answer, and of all voters.
+struct VoterCount {
+    answering: usize,
+    voters: usize,
+}
+
+/// Result of a request of this command to every member.
+struct MemberProbe {
+    absentees: Vec<AbsentMember>,
     /// API of a member whose state a majority confirms.
     confirmed_by: Option<String>,
 }
 
-impl RollCall {
-    async fn call(caller: &ApiClient, cluster: &Cluster) -> Self {
+impl MemberProbe {
+    async fn run(client: &ApiClient, cluster: &Cluster) -> Self {
         let asked = cluster
             .members
             .iter()
-            .map(|member| caller.get_at_node(member, CONFIRMED, WITHIN));
-        let (mut absentees, mut confirmed_by) = (Vec::new(), None);
+            .map(|member| client.get_at_node(member, LINEARIZABLE_PATH, ANSWER_TIMEOUT));
+        let mut absentees = Vec::new();
+        let mut confirmed_by = None;
+
         for (member, answer) in cluster.members.iter().zip(join_all(asked).await) {
+            let id = member.id;
             match answer {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => {}
                 Ok(answer) if answer.status.is_success() => confirmed_by = Some(member.api.clone()),
                 Ok(_) => {
-                    absentees.extend(other_node(caller, member).await.map(|why| (member.id, why)))
+                    if let Some(why) = other_node(client, member).await {
+                        absentees.push(AbsentMember { id, why });
+                    }
                 }
-                Err(error) => absentees.push((member.id, error.to_string())),
+                Err(error) => absentees.push(AbsentMember {
+                    id,
+                    why: error.to_string(),
+                }),
             }
         }
+
         Self {
             absentees,
             confirmed_by,
@@ -288,7 +298,7 @@ impl RollCall {
     }
 
     fn answers(&self, id: u64) -> bool {
-        self.absentees.iter().all(|(absent, _)| *absent != id)
+        self.absentees.iter().all(|absent| absent.id != id)
     }
 
     /// Removes claims that no majority confirms.
@@ -301,22 +311,21 @@ impl RollCall {
         }
     }
 
-    /// Number of voters that answer, and number of all voters.
-    fn voters(&self, cluster: &Cluster) -> (usize, usize) {
+    fn voters(&self, cluster: &Cluster) -> VoterCount {
         let voters = || {
             cluster
                 .members
                 .iter()
                 .filter(|member| member.role == "voter")
         };
-        (
-            voters().filter(|member| self.answers(member.id)).count(),
-            voters().count(),
-        )
+        VoterCount {
+            answering: voters().filter(|member| self.answers(member.id)).count(),
+            voters: voters().count(),
+        }
     }
 
     fn count(&self, cluster: &Cluster) -> String {
-        let (answering, voters) = self.voters(cluster);
+        let VoterCount { answering, voters } = self.voters(cluster);
         format!("no quorum, {answering} of {voters} voters answer")
     }
 
@@ -325,7 +334,8 @@ impl RollCall {
         let mut body: Value = serde_json::from_slice(body).unwrap_or_default();
         body["leader"] = Value::Null;
         body["has_quorum"] = false.into();
-        body["voters_answering"] = self.voters(cluster).0.into();
+        body["voters_answering"] = self.voters(cluster).answering.into();
+
         for (at, member) in cluster.members.iter().enumerate() {
             body["members"][at]["state"] = member.state.as_str().into();
             body["members"][at]["answers"] = self.answers(member.id).into();
@@ -334,17 +344,21 @@ impl RollCall {
     }
 
     /// Reason that a voter gives at `/readyz`, if enough voters answer to elect a leader.
-    async fn obstacle(&self, caller: &ApiClient, cluster: &Cluster) -> Option<String> {
-        if (self.voters(cluster).0 as u64) < cluster.quorum {
+    async fn obstacle(&self, client: &ApiClient, cluster: &Cluster) -> Option<String> {
+        if (self.voters(cluster).answering as u64) < cluster.quorum {
             return None;
         }
+
         let voter = cluster
             .members
             .iter()
             .find(|member| member.role == "voter" && self.answers(member.id))?;
         let answer = Answer::new(
             &voter.api,
-            caller.get_at_node(voter, "/readyz", WITHIN).await.ok()?,
+            client
+                .get_at_node(voter, "/readyz", ANSWER_TIMEOUT)
+                .await
+                .ok()?,
         );
         unavailable(&answer).map(|why| format!("Node {} is not ready: {why}", voter.id))
     }
@@ -355,17 +369,19 @@ impl RollCall {
                 "the cluster is not founded yet; /readyz of its directory nodes says what they wait for",
             );
         }
-        let (answering, voters) = self.voters(cluster);
+
+        let VoterCount { answering, voters } = self.voters(cluster);
         let why: Vec<String> = self
             .absentees
             .iter()
-            .map(|(id, why)| format!("node {id}: {why}"))
+            .map(|AbsentMember { id, why }| format!("node {id}: {why}"))
             .collect();
         let why = if why.is_empty() {
             String::new()
         } else {
             format!(" ({})", why.join("; "))
         };
+
         let remedy = obstacle.unwrap_or(
             "Nothing can be registered until a majority of the voters runs and can be reached",
         );

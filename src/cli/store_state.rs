@@ -14,25 +14,29 @@ use super::{CommandError, print};
 const PATH: &str = "/v1/message-store?consistency=cached";
 
 /// Time limit for an answer. A process waits 2 s for a silent store.
-const WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks one API. A failure is a state of the report, because the caller has more to show.
-pub(super) async fn ask(caller: &ApiClient, api: &str) -> MessageStoreReport {
-    let why = match caller.get_at(api, PATH, WITHIN).await {
+pub(super) async fn ask(client: &ApiClient, api: &str) -> MessageStoreReport {
+    let why = match client.get_at(api, PATH, ANSWER_TIMEOUT).await {
         // Releases before 0.3.0 have no store.
         Ok(answer) if answer.status == StatusCode::NOT_FOUND => {
             return MessageStoreReport::default();
         }
-        Ok(answer) => match (
-            serde_json::from_slice(&answer.body),
-            serde_json::from_slice::<ErrorBody>(&answer.body),
-        ) {
-            (Ok(report), _) if answer.status.is_success() => return with_state(report),
-            (_, Ok(body)) => body.error.message,
-            _ => format!("the API answered {}", answer.status),
-        },
+        Ok(answer) => {
+            if answer.status.is_success()
+                && let Ok(report) = serde_json::from_slice(&answer.body)
+            {
+                return with_state(report);
+            }
+            match serde_json::from_slice::<ErrorBody>(&answer.body) {
+                Ok(body) => body.error.message,
+                Err(_) => format!("the API answered {}", answer.status),
+            }
+        }
         Err(error) => error.to_string(),
     };
+
     MessageStoreReport {
         state: Some(StoreState::Unknown),
         message: Some(why),
@@ -41,12 +45,12 @@ pub(super) async fn ask(caller: &ApiClient, api: &str) -> MessageStoreReport {
 }
 
 /// Warns if the store is full after a move: its new node may have a lower limit, or less disk.
-pub(super) async fn warn_if_full(caller: &ApiClient, api: &str) {
+pub(super) async fn warn_if_full(client: &ApiClient, api: &str) {
     if let MessageStoreReport {
         state: Some(StoreState::Full),
         message: Some(why),
         ..
-    } = ask(caller, api).await
+    } = ask(client, api).await
     {
         print::note(&format!(
             "switchboard: warning: the store is full on its new node: {}",
@@ -93,6 +97,7 @@ pub(super) fn show_after(start: &str, report: &MessageStoreReport) -> Result<(),
     let Some(state) = report.state else {
         return Ok(());
     };
+
     let room = match (report.bytes.map(ByteSize), report.bytes_max.map(ByteSize)) {
         (Some(used), Some(max)) => format!(
             "   {used} of {max} used ({} %)",
@@ -106,9 +111,10 @@ pub(super) fn show_after(start: &str, report: &MessageStoreReport) -> Result<(),
     } else {
         ""
     };
+
     print::sentence(&format!("{start}: {}{room}{idle}", state.name()))?;
-    report
-        .message
-        .as_ref()
-        .map_or(Ok(()), |message| print::sentence(&format!("  {message}")))
+    if let Some(message) = &report.message {
+        print::sentence(&format!("  {message}"))?;
+    }
+    Ok(())
 }

@@ -12,6 +12,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
             "the unit is missing: {text}s is seconds, {text}ms milliseconds; others are such as 90s, 10m or 7d"
         ));
     }
+
     let parsed = humantime::parse_duration(text);
     parsed.map_err(|error| {
         format!("{error}; give numbers with units, such as 90s, 10m, 1h 30m or 7d")

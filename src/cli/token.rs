@@ -187,13 +187,16 @@ pub(super) async fn run(args: &TokenArgs) -> Result<(), CommandError> {
 fn mint(args: &MintArgs) -> Result<(), CommandError> {
     let minter = minter(args)?.key_id(args.key_id.clone());
     let claims = claims(args)?;
+
     let refused =
         |refused: TokenError| usage(format!("a gateway would refuse this token: {refused}"));
     Grant::read(claims.clone(), &args.user_claim).map_err(refused)?;
+
     let token = minter.mint(&claims);
     if token.len() > TOKEN_BYTES_MAX {
         return Err(refused(TokenError::TooLarge));
     }
+
     if args.output.is_text() {
         return print::line(token.as_bytes());
     }
@@ -208,12 +211,14 @@ pub(super) fn minter(args: &MintArgs) -> Result<Minter, CommandError> {
         return Minter::private_pem(pem.as_bytes(), algorithm)
             .map_err(|error| unusable("key-file", path, error));
     }
+
     if let Some(path) = args.secret.secret_file.first() {
         let secret =
             Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
         return Minter::secret(secret.as_bytes(), algorithm)
             .map_err(|error| unusable("secret-file", path, error));
     }
+
     let secret = args.secret.secret.as_ref().ok_or_else(|| {
         usage(String::from(
             "nothing to sign with: give --key-file, a private key, or --secret-file, what gateways have",
@@ -227,6 +232,7 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
     let further = args.claims.as_deref().unwrap_or("{}");
     let mut claims: Map<String, Value> = serde_json::from_str(further)
         .map_err(|error| usage(format!("--claims is no JSON object: {error}")))?;
+
     let now_s = clock::wall_ms() / 1000;
     claims.insert(args.user_claim.clone(), json!(args.user));
     claims.entry("iat").or_insert_with(|| json!(now_s));
@@ -240,6 +246,7 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
     if let Some(device) = &args.device {
         claims.insert(String::from("device"), json!(device));
     }
+
     // `*` configures gateways that accept any audience. It is not an audience itself.
     let audience = args
         .audience
@@ -260,28 +267,17 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
     if let Some(issuer) = args.issuer.first() {
         claims.insert(String::from("iss"), json!(issuer));
     }
+
     Ok(claims)
 }
 
 async fn verify(args: &VerifyArgs) -> Result<(), CommandError> {
     let settings = settings(args).await?;
     let token = match args.token.as_str() {
-        "-" => {
-            let mut token = String::new();
-            let read = std::io::stdin()
-                .lock()
-                .take(READ_MAX)
-                .read_to_string(&mut token);
-            read.map_err(|error| {
-                CommandError::new(
-                    Exit::Failed,
-                    format!("can't read the token from stdin: {error}"),
-                )
-            })?;
-            token
-        }
+        "-" => token_from_stdin()?,
         token => token.to_owned(),
     };
+
     let verified = Verifier::new(settings, &"token verify".into())
         .verify(token.trim())
         .await;
@@ -294,6 +290,7 @@ async fn verify(args: &VerifyArgs) -> Result<(), CommandError> {
         };
         args.output.value(&shown)?;
     }
+
     let grant = verified.map_err(|refused| {
         let here = if refused == TokenError::NoAudience {
             ", which is --audience here"
@@ -309,6 +306,16 @@ async fn verify(args: &VerifyArgs) -> Result<(), CommandError> {
     }
 }
 
+fn token_from_stdin() -> Result<String, CommandError> {
+    let stdin = std::io::stdin().lock().take(READ_MAX);
+    std::io::read_to_string(stdin).map_err(|error| {
+        CommandError::new(
+            Exit::Failed,
+            format!("can't read the token from stdin: {error}"),
+        )
+    })
+}
+
 async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
     let mut keys = KeySet::default();
     for path in &args.secret.secret_file {
@@ -320,6 +327,7 @@ async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
         let of_secret = KeySet::shared(secret);
         keys.add(of_secret.map_err(|error| usage(format!("the secret can't be used: {error}")))?);
     }
+
     for path in &args.key_file {
         let pem = read_text(path).map_err(|error| usage(format!("--key-file: {error}")))?;
         keys.add(
@@ -327,6 +335,7 @@ async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
                 .map_err(|error| unusable("key-file", path, error))?,
         );
     }
+
     let of_file = args
         .jwks_file
         .clone()
@@ -344,18 +353,18 @@ async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
             )
         })?);
     }
+
     if keys.is_empty() {
         return Err(usage(String::from(
             "nothing to check it with: give --secret-file, --key-file, --jwks-file or --jwks-url",
         )));
     }
-    let (audience, issuer) = (args.audience.clone(), args.issuer.clone());
-    let user_claim = args.user_claim.clone();
+
     Ok(Settings {
         keys,
-        audience,
-        issuer,
-        user_claim,
+        audience: args.audience.clone(),
+        issuer: args.issuer.clone(),
+        user_claim: args.user_claim.clone(),
         leeway: args.leeway,
         ..Settings::default()
     })
@@ -367,6 +376,7 @@ fn described(grant: &Grant) -> Value {
         .as_deref()
         .and_then(|meta| serde_json::from_str(meta).ok());
     let rights = &grant.rights;
+
     let described = json!({
         "valid": true,
         "user": &*grant.user,
@@ -383,6 +393,7 @@ fn described(grant: &Grant) -> Value {
 fn show(grant: &Grant) -> Result<(), CommandError> {
     let rights = &grant.rights;
     let listed = |texts: Vec<String>| or_none((!texts.is_empty()).then(|| texts.join(" ")));
+
     print::facts([
         ("user", grant.user.to_string()),
         ("app", or_none(grant.app.as_deref())),

@@ -30,25 +30,27 @@ pub(super) async fn run(args: &TopicsArgs) -> Result<(), CommandError> {
         .get(&format!("/v1/topics{query}"))
         .await?;
     args.api.output.body(&answer.body)?;
+
     let list: TopicList = print::body("topics", &answer)?;
-    if args.api.output.is_text() {
-        // A gateway that does not answer counts as one subscriber, which is its minimum.
-        let at_least = if list.at_least { "at least " } else { "" };
-        let mut table = args
-            .api
-            .output
-            .table(&["topic", "connections", "gateways"], &[]);
-        for topic in list.topics {
-            table.row(
-                [
-                    topic.topic,
-                    format!("{at_least}{}", topic.connections),
-                    topic.gateways.to_string(),
-                ],
-                [],
-            );
-        }
-        table.show()?;
+    if !args.api.output.is_text() {
+        return Ok(());
     }
-    Ok(())
+
+    // A gateway that does not answer counts as one subscriber, which is its minimum.
+    let at_least = if list.at_least { "at least " } else { "" };
+    let mut table = args
+        .api
+        .output
+        .table(&["topic", "connections", "gateways"], &[]);
+    for topic in list.topics {
+        table.row(
+            [
+                topic.topic,
+                format!("{at_least}{}", topic.connections),
+                topic.gateways.to_string(),
+            ],
+            [],
+        );
+    }
+    table.show()
 }

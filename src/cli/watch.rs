@@ -77,11 +77,12 @@ struct Change {
 /// A broken watch resumes after the last printed change, at another API if necessary. It is an
 /// error if the first attempt fails.
 pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
-    let caller = ApiClient::new(&args.api)?;
+    let client = ApiClient::new(&args.api)?;
     let mut from = args.from.clone();
     let offline_after = args.offline_after.map(|time| time.as_millis().to_string());
     let mut opened = false;
     let mut wait = WAIT_MIN;
+
     loop {
         let path = query(&[
             ("from_revision", from.as_deref()),
@@ -89,82 +90,84 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
             ("user", args.user.as_deref()),
             ("offline_after_ms", offline_after.as_deref()),
         ]);
-        let why = match open(&caller, &format!("/v1/watch{path}")).await {
+        let why = match open(&client, &format!("/v1/watch{path}")).await {
             Ok((api, mut stream)) => {
                 // A watch that breaks before its first change goes on here.
                 if from.is_none() {
-                    from = revision(&caller, &api).await;
+                    from = revision(&client, &api).await;
                 }
-                let marks = from.as_deref().map_or_else(
-                    || String::from("from now on"),
-                    |mark| format!("after {mark}"),
-                );
                 print::note(&format!(
-                    "switchboard: connected to {}, changes {marks}",
-                    without_secrets(&api)
+                    "switchboard: connected to {}, changes {}",
+                    without_secrets(&api),
+                    start_text(from.as_deref())
                 ));
                 opened = true;
+
                 match follow(&mut stream, args.api.output, &mut from, &mut wait).await? {
                     None => String::from("the watch ended"),
                     Some(error) => explain(&error).await,
                 }
             }
-            Err(OpenError::Later(failed)) if opened => failed.message,
-            Err(OpenError::Later(failed) | OpenError::Never(failed)) => return Err(failed),
+            Err(OpenError::Transient(failed)) if opened => failed.message,
+            Err(OpenError::Transient(failed) | OpenError::Permanent(failed)) => return Err(failed),
         };
-        let going_on = from.as_deref().map_or_else(
-            || String::from("from now on"),
-            |mark| format!("after {mark}"),
-        );
+
+        let going_on = start_text(from.as_deref());
         print::note(&format!("switchboard: {why}; going on {going_on}"));
         sleep(random::jittered(wait, 0.3)).await;
         wait = (wait * 2).min(WAIT_MAX);
     }
 }
 
+/// Start of a watch, for a note.
+fn start_text(from: Option<&str>) -> String {
+    match from {
+        Some(mark) => format!("after {mark}"),
+        None => String::from("from now on"),
+    }
+}
+
 /// Present revision. An open watch shows every change after it, because it has begun before. Some
 /// keys may not read it.
-async fn revision(caller: &ApiClient, api: &str) -> Option<String> {
-    let answer = caller
+async fn revision(client: &ApiClient, api: &str) -> Option<String> {
+    let answer = client
         .get_at(api, "/v1/stats", REVISION_WITHIN)
         .await
         .ok()?;
-    let stats: Stats = serde_json::from_slice(&answer.body)
-        .ok()
-        .filter(|_| answer.status.is_success())?;
+    if !answer.status.is_success() {
+        return None;
+    }
+
+    let stats: Stats = serde_json::from_slice(&answer.body).ok()?;
     Some(stats.revision.to_string())
 }
 
 /// Reason why a watch could not be opened.
 enum OpenError {
     /// A retry may succeed, at the same process or another one.
-    Later(CommandError),
+    Transient(CommandError),
     /// Every attempt would be refused.
-    Never(CommandError),
+    Permanent(CommandError),
 }
 
-async fn open(caller: &ApiClient, path: &str) -> Result<(String, ResponseStream), OpenError> {
-    let (api, stream) = caller.lines(path).await.map_err(OpenError::Later)?;
+async fn open(client: &ApiClient, path: &str) -> Result<(String, ResponseStream), OpenError> {
+    let (api, stream) = client.lines(path).await.map_err(OpenError::Transient)?;
     if stream.status.is_success() {
         return Ok((api.to_owned(), stream));
     }
-    let (status, headers) = (stream.status, stream.headers.clone());
-    let body = stream.rest(ERROR_BYTES_MAX).await.unwrap_or_default();
-    let failed = CommandError::of_answer(
-        "watch",
-        &Answer::new(
-            api,
-            Response {
-                status,
-                headers,
-                body,
-            },
-        ),
-    );
+
+    let response = Response {
+        status: stream.status,
+        headers: stream.headers.clone(),
+        body: stream.rest(ERROR_BYTES_MAX).await.unwrap_or_default(),
+    };
+    let status = response.status;
+    let failed = CommandError::of_answer("watch", &Answer::new(api, response));
+
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-        Err(OpenError::Later(failed))
+        Err(OpenError::Transient(failed))
     } else {
-        Err(OpenError::Never(failed))
+        Err(OpenError::Permanent(failed))
     }
 }
 
@@ -184,6 +187,7 @@ async fn follow(
         if line.is_empty() {
             continue;
         }
+
         let change: Change = serde_json::from_slice(&line).map_err(|error| {
             CommandError::new(
                 Exit::Failed,
@@ -194,13 +198,12 @@ async fn follow(
         if output.is_text() && change.kind != "progress" {
             print::line(text(&change, output).as_bytes())?;
         }
-        let plain = || {
-            change.n.map_or_else(
-                || change.revision.to_string(),
-                |n| format!("{}.{n}", change.revision),
-            )
-        };
-        *from = Some(change.mark.clone().unwrap_or_else(plain));
+
+        *from = Some(match (change.mark, change.n) {
+            (Some(mark), _) => mark,
+            (None, Some(n)) => format!("{}.{n}", change.revision),
+            (None, None) => change.revision.to_string(),
+        });
         *wait = WAIT_MIN;
     }
 }
@@ -212,29 +215,25 @@ fn text(change: &Change, output: OutputOptions) -> String {
         change.at.as_deref().unwrap_or("-"),
         change.kind
     );
-    for part in [
+
+    let parts = [
         &change.user,
         &change.connection,
         &change.topic,
         &change.gateway,
         &change.reason,
-    ]
-    .into_iter()
-    .flatten()
-    {
+    ];
+    for part in parts.into_iter().flatten() {
         text.push_str("  ");
         text.push_str(&print::visible(part));
     }
+
     if output.format == Output::Wide {
-        let facts = [
-            ("device", change.device.clone()),
-            ("epoch", change.epoch.map(|epoch| epoch.to_string())),
-        ];
-        for (name, value) in facts
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)))
-        {
-            text.push_str(&format!("  {name}={}", print::visible(&value)));
+        if let Some(device) = &change.device {
+            text.push_str(&format!("  device={}", print::visible(device)));
+        }
+        if let Some(epoch) = change.epoch {
+            text.push_str(&format!("  epoch={epoch}"));
         }
     }
     text

@@ -3,15 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use axum::http::Method;
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use switchboard_runtime::secret_file::read_secret;
 use switchboard_wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
 
-use super::completion::Name;
-use super::http::{ApiClient, WITHIN, encoded};
+use super::completion::NameKind;
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::print::{self, or_none};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit};
@@ -49,7 +47,7 @@ pub enum WebhooksVerb {
     /// Remove a webhook
     Remove {
         /// Id of the webhook, such as w-12
-        #[arg(add = Name::Webhook)]
+        #[arg(add = NameKind::Webhook)]
         id: String,
         /// API and output format.
         #[command(flatten)]
@@ -58,7 +56,7 @@ pub enum WebhooksVerb {
     /// Show the dead letters of a webhook, the newest first: changes that it refused for too long
     Dead {
         /// Id of the webhook, such as w-12
-        #[arg(add = Name::Webhook)]
+        #[arg(add = NameKind::Webhook)]
         id: String,
         /// API and output format.
         #[command(flatten)]
@@ -105,48 +103,50 @@ pub(super) async fn run(args: &WebhooksArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/webhooks").await?;
     api.output.body(&answer.body)?;
+
     let list: WebhookList = print::body("webhooks list", &answer)?;
-    if api.output.is_text() {
-        let columns = [
-            "id",
-            "url",
-            "types",
-            "delivered",
-            "dead",
-            "up to",
-            "failing since",
-            "error",
-        ];
-        let mut table = api.output.table(&columns, &["user", "prefix", "signed"]);
-        for known in list.webhooks {
-            let types = Some(known.types.join(",")).filter(|types| !types.is_empty());
-            let (since, error) = known
-                .failing
-                .map(|failing| (failing.since, failing.error))
-                .unzip();
-            let (delivered, dead) = (known.delivered.to_string(), known.dead.to_string());
-            let cells = [
-                known.id,
-                known.url,
-                types.unwrap_or_else(|| String::from("all")),
-                delivered,
-                dead,
-                known.mark,
-                or_none(since),
-                or_none(error),
-            ];
-            table.row(
-                cells,
-                [
-                    or_none(known.user),
-                    or_none(known.prefix),
-                    known.signed.to_string(),
-                ],
-            );
-        }
-        table.show()?;
+    if !api.output.is_text() {
+        return Ok(());
     }
-    Ok(())
+
+    let columns = [
+        "id",
+        "url",
+        "types",
+        "delivered",
+        "dead",
+        "up to",
+        "failing since",
+        "error",
+    ];
+    let mut table = api.output.table(&columns, &["user", "prefix", "signed"]);
+
+    for webhook in list.webhooks {
+        let types = Some(webhook.types.join(",")).filter(|types| !types.is_empty());
+        let (since, error) = webhook
+            .failing
+            .map(|failing| (failing.since, failing.error))
+            .unzip();
+        let cells = [
+            webhook.id,
+            webhook.url,
+            types.unwrap_or_else(|| String::from("all")),
+            webhook.delivered.to_string(),
+            webhook.dead.to_string(),
+            webhook.mark,
+            or_none(since),
+            or_none(error),
+        ];
+        table.row(
+            cells,
+            [
+                or_none(webhook.user),
+                or_none(webhook.prefix),
+                webhook.signed.to_string(),
+            ],
+        );
+    }
+    table.show()
 }
 
 async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
@@ -159,23 +159,25 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
         secret_file,
         api,
     } = args;
+
     let secret = secret_file.as_deref().map(secret_in).transpose()?;
-    let (types, user, prefix) = (types.clone(), user.clone(), prefix.clone());
     let offline_after = offline_after.unwrap_or_default().as_millis();
     let offline_after_ms = u32::try_from(offline_after).unwrap_or(u32::MAX);
     let body = WebhookBody {
         url: url.clone(),
-        types,
-        user,
-        prefix,
+        types: types.clone(),
+        user: user.clone(),
+        prefix: prefix.clone(),
         offline_after_ms,
         secret,
     };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
+
     let answer = ApiClient::new(api)?
-        .post("/v1/webhooks", body.into(), None, WITHIN)
+        .post("/v1/webhooks", body.into(), None, ANSWER_TIMEOUT)
         .await?;
     api.output.body(&answer.body)?;
+
     let added: WebhookAnswer = print::body("webhooks add", &answer)?;
     if api.output.is_text() {
         print::line(
@@ -206,13 +208,12 @@ fn secret_in(file: &Path) -> Result<String, CommandError> {
 
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/webhooks/{}", encoded(id));
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = ApiClient::new(api)?.delete(&path).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("webhooks remove", &answer));
     }
+
     // The answer of this route has no body.
     if api.output.is_text() {
         print::line(format!("{id} is removed").as_bytes())
@@ -236,45 +237,49 @@ async fn dead(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
         .get(&format!("/v1/webhooks/{}/dead", encoded(id)))
         .await?;
     api.output.body(&answer.body)?;
+
     let list: DeadLetters = print::body("webhooks dead", &answer)?;
-    if api.output.is_text() {
-        let mut table = api.output.table(
-            &["mark", "type", "user", "given up at", "attempts", "error"],
-            &[],
+    if !api.output.is_text() {
+        return Ok(());
+    }
+
+    let mut table = api.output.table(
+        &["mark", "type", "user", "given up at", "attempts", "error"],
+        &[],
+    );
+    let shown = list.letters.len() as u64;
+
+    for letter in list.letters {
+        let line: ChangeSummary = serde_json::from_str(letter.event.get()).map_err(|error| {
+            CommandError::new(
+                Exit::Failed,
+                format!("webhooks dead: a change can't be read ({error}); see -o json"),
+            )
+        })?;
+        let mark = line
+            .revision
+            .zip(line.n)
+            .map(|(revision, n)| format!("{revision}.{n}"));
+        let attempts = letter.attempts.to_string();
+        table.row(
+            [
+                or_none(mark),
+                line.kind,
+                or_none(line.user),
+                letter.at,
+                attempts,
+                letter.error,
+            ],
+            [],
         );
-        let shown = list.letters.len() as u64;
-        for letter in list.letters {
-            let line: ChangeSummary =
-                serde_json::from_str(letter.event.get()).map_err(|error| {
-                    CommandError::new(
-                        Exit::Failed,
-                        format!("webhooks dead: a change can't be read ({error}); see -o json"),
-                    )
-                })?;
-            let mark = line
-                .revision
-                .zip(line.n)
-                .map(|(revision, n)| format!("{revision}.{n}"));
-            let attempts = letter.attempts.to_string();
-            table.row(
-                [
-                    or_none(mark),
-                    line.kind,
-                    or_none(line.user),
-                    letter.at,
-                    attempts,
-                    letter.error,
-                ],
-                [],
-            );
-        }
-        table.show()?;
-        if list.dead > shown {
-            print::note(&format!(
-                "{} were given up in all; the newest are kept",
-                list.dead
-            ));
-        }
+    }
+    table.show()?;
+
+    if list.dead > shown {
+        print::note(&format!(
+            "{} were given up in all; the newest are kept",
+            list.dead
+        ));
     }
     Ok(())
 }

@@ -28,6 +28,7 @@ pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
         .get(&format!("/v1/users/{}", encoded(&args.user)))
         .await?;
     args.api.output.body(&answer.body)?;
+
     let user: UserBody = print::body(&format!("whereis {}", args.user), &answer)?;
     if !user.online {
         let as_of = user.revision.map_or_else(String::new, |revision| {
@@ -38,6 +39,7 @@ pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
             format!("{} is offline{as_of}", args.user),
         ));
     }
+
     if args.api.output.is_text() {
         connections::show(&user.connections, Some(&args.user), args.api.output)?;
     }

@@ -44,6 +44,7 @@ struct Text(String);
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Lossy;
+
         impl Visitor<'_> for Lossy {
             type Value = Text;
 
@@ -52,19 +53,17 @@ impl<'de> Deserialize<'de> for Text {
             }
 
             fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Text, E> {
-                let parts = bytes.utf8_chunks().flat_map(|chunk| {
-                    [
-                        chunk.valid(),
-                        if chunk.invalid().starts_with(&[SURROGATE]) {
-                            "\u{fffd}"
-                        } else {
-                            ""
-                        },
-                    ]
-                });
-                Ok(Text(parts.collect()))
+                let mut text = String::new();
+                for chunk in bytes.utf8_chunks() {
+                    text.push_str(chunk.valid());
+                    if chunk.invalid().starts_with(&[SURROGATE]) {
+                        text.push(char::REPLACEMENT_CHARACTER);
+                    }
+                }
+                Ok(Text(text))
             }
         }
+
         from.deserialize_bytes(Lossy)
     }
 }
@@ -75,6 +74,7 @@ struct Fields<'a>(Vec<(Text, &'a RawValue)>);
 impl<'de> Deserialize<'de> for Fields<'de> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct InOrder;
+
         impl<'de> Visitor<'de> for InOrder {
             type Value = Fields<'de>;
 
@@ -90,6 +90,7 @@ impl<'de> Deserialize<'de> for Fields<'de> {
                 Ok(Fields(fields))
             }
         }
+
         from.deserialize_map(InOrder)
     }
 }
@@ -110,11 +111,12 @@ fn write(yaml: &mut String, value: &RawValue, indent: usize) -> Result<(), serde
             } else {
                 let _ = write!(yaml, "{key}:");
             }
-            let is_block = is_block(value);
-            yaml.push_str(if is_block { "\n" } else { " " });
+
             let inner = indent + INDENT;
-            if is_block {
-                let _ = write!(yaml, "{:inner$}", "");
+            if is_block(value) {
+                let _ = write!(yaml, "\n{:inner$}", "");
+            } else {
+                yaml.push(' ');
             }
             write(yaml, value, inner)?;
         }
@@ -130,6 +132,7 @@ fn write(yaml: &mut String, value: &RawValue, indent: usize) -> Result<(), serde
     } else {
         yaml.push_str(&number(json));
     }
+
     if is_empty(value) {
         yaml.push_str(if json.starts_with('{') { "{}" } else { "[]" });
     }
@@ -164,6 +167,7 @@ fn number(json: &str) -> String {
     else {
         return json.to_owned();
     };
+
     let point = if mantissa.contains('.') { "" } else { ".0" };
     let sign = if exponent.starts_with(['+', '-']) {
         ""
@@ -183,6 +187,7 @@ fn text(text: &str) -> String {
     if is_name {
         return text.to_owned();
     }
+
     let json = serde_json::to_string(text).expect("a text has a JSON form");
     let mut quoted = String::with_capacity(json.len());
     for c in json.chars() {

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{ReadyLine, failed, fit_standalone, housekeeping, print_line};
-use crate::cli::{CommandError, FirstCommands};
+use crate::cli::{ClientAccess, CommandError, FirstCommands};
 use crate::config::StandaloneArgs;
 use crate::installation::{is_data_dir, keep_or_write, new_secret, standalone_node_dir};
 use crate::shutdown::Shutdown;
@@ -202,7 +202,10 @@ fn introduction(args: &StandaloneArgs, api: &str, clients: &str, is_new: bool) -
         api: api.to_owned(),
         key_file: key.as_deref(),
         is_new,
-        clients: secret.as_deref().map(|secret| (clients.to_owned(), secret)),
+        clients: secret.as_deref().map(|secret_file| ClientAccess {
+            url: clients.to_owned(),
+            secret_file,
+        }),
     };
     format!(
         "Clients  {clients}\nAPI      {api}\nSecrets  {}\n\nTry, as a user who may read the secrets:\n  {}\n",

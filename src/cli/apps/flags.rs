@@ -21,11 +21,14 @@ pub(super) struct SecretFlags {
 impl SecretFlags {
     /// Text of the file, without the white space around it.
     pub(super) fn read(&self) -> Result<Option<String>, CommandError> {
-        let text = self.app_secret_file.as_deref().map(read_secret).transpose();
-        let text = text.map_err(|error| {
+        let Some(file) = &self.app_secret_file else {
+            return Ok(None);
+        };
+
+        let text = read_secret(file).map_err(|error| {
             CommandError::new(Exit::Failed, format!("--app-secret-file: {error}"))
         })?;
-        Ok(text.map(|text| text.trim().to_owned()))
+        Ok(Some(text.trim().to_owned()))
     }
 }
 
@@ -100,6 +103,7 @@ impl AppFlags {
             batch: self.webhook_batch,
         };
         let names_webhooks = self.no_webhooks || !self.webhook.is_empty();
+
         AppBody {
             id: None,
             key: self.app_key.clone(),

@@ -5,15 +5,14 @@ mod flags;
 use std::time::Duration;
 
 use axum::http::Method;
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use switchboard_runtime::clock;
 use switchboard_wire::http::{AppBody, AppDetails, AppId, AppList, RotateBody};
 
 use self::flags::{AppFlags, SecretFlags};
-use super::completion::Name;
-use super::http::{ApiClient, WITHIN, encoded};
+use super::completion::NameKind;
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, times};
 
@@ -58,7 +57,7 @@ enum AppsVerb {
     /// Change the named settings of an app
     Update {
         /// Id of the app
-        #[arg(add = Name::App)]
+        #[arg(add = NameKind::App)]
         id: String,
         #[command(flatten)]
         flags: AppFlags,
@@ -68,7 +67,7 @@ enum AppsVerb {
     /// Replace the secret of an app, and print the new one
     Rotate {
         /// Id of the app
-        #[arg(add = Name::App)]
+        #[arg(add = NameKind::App)]
         id: String,
         /// Time for which the previous secret stays valid; 0s ends it at once. By default, 1h
         #[arg(long, value_name = "TIME", value_parser = times::duration)]
@@ -81,7 +80,7 @@ enum AppsVerb {
     /// Remove an app with its keys and webhooks, and close its clients
     Remove {
         /// Id of the app
-        #[arg(add = Name::App)]
+        #[arg(add = NameKind::App)]
         id: String,
         #[command(flatten)]
         api: ApiOptions,
@@ -119,14 +118,8 @@ pub(super) async fn run(args: &AppsArgs) -> Result<(), CommandError> {
                 secret: secret.read()?,
                 grace_ms: grace.map(clock::millis),
             };
-            change(
-                "apps rotate",
-                Method::POST,
-                &format!("{}/rotate", path(id)),
-                &body,
-                api,
-            )
-            .await
+            let path = format!("{}/rotate", path(id));
+            change("apps rotate", Method::POST, &path, &body, api).await
         }
         Some(AppsVerb::Remove { id, api }) => remove(id, api).await,
     }
@@ -139,6 +132,7 @@ fn path(id: &str) -> String {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/apps").await?;
     api.output.body(&answer.body)?;
+
     let list: AppList = print::body("apps list", &answer)?;
     if api.output.is_text() {
         table(list.apps, api)
@@ -161,37 +155,28 @@ fn table(apps: Vec<AppDetails>, api: &ApiOptions) -> Result<(), CommandError> {
         &columns,
         &["presence grace", "previous secret until", "created"],
     );
-    let word = |is_on| String::from(if is_on { "yes" } else { "no" });
-    for AppDetails {
-        id,
-        key,
-        settings,
-        webhooks,
-        fixed,
-        previous_secret_expires,
-        created,
-        ..
-    } in apps
-    {
-        let limit = or_none(Some(settings.connections_max).filter(|max| *max > 0));
-        let (enabled, client_events) = (word(settings.enabled), word(settings.client_events));
-        table.row(
-            [
-                id,
-                key,
-                enabled,
-                client_events,
-                limit,
-                webhooks.len().to_string(),
-                word(fixed),
-            ],
-            [
-                format!("{}ms", settings.presence_grace_ms),
-                or_none(previous_secret_expires),
-                created,
-            ],
-        );
+
+    let yes_or_no = |is_on| String::from(if is_on { "yes" } else { "no" });
+    for app in apps {
+        let settings = app.settings;
+        let limit = Some(settings.connections_max).filter(|max| *max > 0);
+        let cells = [
+            app.id,
+            app.key,
+            yes_or_no(settings.enabled),
+            yes_or_no(settings.client_events),
+            or_none(limit),
+            app.webhooks.len().to_string(),
+            yes_or_no(app.fixed),
+        ];
+        let wide_cells = [
+            format!("{}ms", settings.presence_grace_ms),
+            or_none(app.previous_secret_expires),
+            app.created,
+        ];
+        table.row(cells, wide_cells);
     }
+
     table.show()
 }
 
@@ -204,13 +189,15 @@ async fn change(
 ) -> Result<(), CommandError> {
     let body = serde_json::to_vec(body).expect("a body of ours has a JSON form");
     let answer = ApiClient::new(api)?
-        .send(method, path, body.into(), None, WITHIN)
+        .send(method, path, body.into(), None, ANSWER_TIMEOUT)
         .await?;
     api.output.body(&answer.body)?;
+
     let app: AppDetails = print::body(what, &answer)?;
     if !api.output.is_text() {
         return Ok(());
     }
+
     let AppDetails {
         id,
         key,
@@ -220,10 +207,12 @@ async fn change(
     else {
         return table(vec![app], api);
     };
+
     // The variables stand alone on stdout, so that a script can append them to a `.env` file.
     print::line(
         format!("PUSHER_APP_ID={id}\nPUSHER_APP_KEY={key}\nPUSHER_APP_SECRET={secret}").as_bytes(),
     )?;
+
     let previous = app
         .previous_secret_expires
         .map(|until| format!(". The previous one is valid until {until}"));
@@ -235,13 +224,12 @@ async fn change(
 }
 
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path(id), Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = ApiClient::new(api)?.delete(&path(id)).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("apps remove", &answer));
     }
+
     if api.output.is_text() {
         print::line(format!("the app {id} is removed").as_bytes())
     } else {

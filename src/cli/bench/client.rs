@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderValue, Uri};
+use axum::http::{HeaderValue, StatusCode, Uri};
 use futures_util::{SinkExt, StreamExt};
 use serde::Deserialize;
 use switchboard_deadline::Deadline;
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +56,7 @@ impl FromStr for WebSocketUrl {
             Some("wss") => true,
             _ => return Err(wrong()),
         };
+
         let host = uri
             .host()
             .filter(|host| !host.is_empty())
@@ -68,6 +70,7 @@ impl FromStr for WebSocketUrl {
         } else {
             "/ws"
         };
+
         Ok(Self {
             is_encrypted,
             host,
@@ -110,11 +113,13 @@ impl WebSocketUrl {
         } else {
             format!("&user={}{app}", encoded(user))
         };
+
         let mut request = format!("{self}?device=bench{query}").into_client_request()?;
         if let Some(token) = token {
             let token = HeaderValue::try_from(format!("Bearer {token}")).expect("a token is ASCII");
             request.headers_mut().insert(AUTHORIZATION, token);
         }
+
         let stream = if self.is_encrypted {
             // An IPv6 address has brackets in a URL, and none in a certificate.
             connect_encrypted(&address, self.host.trim_matches(['[', ']']), None).await?
@@ -141,8 +146,32 @@ struct Payload {
     sent_us: u64,
 }
 
+/// Reason why a client got no welcome.
+#[derive(Debug, thiserror::Error)]
+enum ConnectError {
+    #[error(
+        "the gateway wants a token (401); give --secret-file or --token-key-file, as for `switchboard token mint`"
+    )]
+    Unauthorized,
+    #[error("the gateway answered {status} {body}")]
+    UpgradeRefused { status: StatusCode, body: String },
+    /// Message of an `error` or `goodbye` frame.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the gateway closed the connection ({} {})", .0.code, .0.reason)]
+    Closed(CloseFrame),
+    #[error("the gateway closed the connection")]
+    ClosedWithoutCode,
+    #[error("the connection ended")]
+    Ended,
+    #[error("no welcome within {CONNECT_WITHIN:?}")]
+    Timeout,
+    #[error(transparent)]
+    Socket(Error),
+}
+
 /// State that all clients share.
-struct Test {
+struct SharedState {
     begin: Instant,
     stop: CancellationToken,
     /// Number of messages that have arrived.
@@ -151,10 +180,11 @@ struct Test {
 
 /// All clients of a test.
 pub(super) struct Clients {
-    users: String,
+    /// Start of the names of the users.
+    user_prefix: String,
     urls: Vec<WebSocketUrl>,
     credentials: Credentials,
-    test: Arc<Test>,
+    test: Arc<SharedState>,
     /// Tasks of the open connections, which return the times of their messages.
     open: JoinSet<Vec<Duration>>,
     count: u32,
@@ -163,18 +193,18 @@ pub(super) struct Clients {
 impl Clients {
     /// Creates a group without clients. `stop` closes their connections, also while they open.
     pub(super) fn new(
-        users: String,
+        user_prefix: String,
         urls: Vec<WebSocketUrl>,
         credentials: Credentials,
         stop: CancellationToken,
     ) -> Self {
-        let test = Test {
+        let test = SharedState {
             begin: Instant::now(),
             stop,
             arrived: watch::Sender::new(0),
         };
         Self {
-            users,
+            user_prefix,
             urls,
             credentials,
             test: Arc::new(test),
@@ -191,16 +221,19 @@ impl Clients {
     /// Names of the connected users.
     pub(super) fn users(&self) -> Vec<String> {
         (1..=self.count)
-            .map(|nth| format!("{}-{nth}", self.users))
+            .map(|nth| format!("{}-{nth}", self.user_prefix))
             .collect()
     }
 
     /// Connects clients, and returns the time that each took until its welcome.
     pub(super) async fn connect(&mut self, count: u32) -> Result<Vec<Duration>, CommandError> {
-        let (mut opening, mut times, mut next) = (JoinSet::new(), Vec::new(), 1);
+        let mut opening = JoinSet::new();
+        let mut times = Vec::new();
+        let mut next = 1;
+
         while (next <= count || !opening.is_empty()) && !self.test.stop.is_cancelled() {
             if next <= count && opening.len() < CONNECTING_MAX {
-                let user = format!("{}-{next}", self.users);
+                let user = format!("{}-{next}", self.user_prefix);
                 let token = self.credentials.token(&user)?;
                 let url = self.urls[next as usize % self.urls.len()].clone();
                 opening.spawn(async move {
@@ -208,32 +241,32 @@ impl Clients {
                     let opened = Deadline::after(CONNECT_WITHIN)
                         .limit(open(&url, &user, token))
                         .await;
-                    let late = || format!("no welcome within {CONNECT_WITHIN:?}");
-                    let opened = opened.unwrap_or_else(|_| Err(late()));
-                    opened
-                        .map(|socket| (socket, begin.elapsed()))
-                        .map_err(|why| format!("{url}: {why}"))
+                    match opened.unwrap_or(Err(ConnectError::Timeout)) {
+                        Ok(socket) => Ok((socket, begin.elapsed())),
+                        Err(error) => Err(CommandError::new(
+                            Exit::Failed,
+                            format!("bench: a client can't connect to {url}: {error}"),
+                        )),
+                    }
                 });
                 next += 1;
                 continue;
             }
+
             let Some(opened) = opening.join_next().await else {
                 break;
             };
-            let (socket, took) = opened.expect("no client panics").map_err(|why| {
-                CommandError::new(
-                    Exit::Failed,
-                    format!("bench: a client can't connect to {why}"),
-                )
-            })?;
+            let (socket, took) = opened.expect("no client panics")?;
             times.push(took);
-            self.open.spawn(stay(socket, Arc::clone(&self.test)));
+            self.open
+                .spawn(receive_messages(socket, Arc::clone(&self.test)));
         }
+
         self.count = u32::try_from(times.len()).expect("there are as many as asked for");
         Ok(times)
     }
 
-    /// Waits until so many messages have arrived.
+    /// Waits until `count` messages have arrived.
     pub(super) async fn received(&self, count: u64, deadline: Deadline, stop: &CancellationToken) {
         let mut arrived = self.test.arrived.subscribe();
         tokio::select! {
@@ -246,6 +279,7 @@ impl Clients {
     /// Closes all connections, and returns the times of all messages.
     pub(super) async fn close(mut self) -> Vec<Duration> {
         self.test.stop.cancel();
+
         let mut times = Vec::new();
         while let Some(closed) = self.open.join_next().await {
             times.extend(closed.expect("no client panics"));
@@ -259,42 +293,44 @@ async fn open(
     url: &WebSocketUrl,
     user: &str,
     token: Option<String>,
-) -> Result<WebSocketStream<Stream>, String> {
+) -> Result<WebSocketStream<Stream>, ConnectError> {
     let mut socket = url.open(user, token).await.map_err(|error| match error {
-        Error::Http(answer) if answer.status() == 401 => String::from(
-            "the gateway wants a token (401); give --secret-file or --token-key-file, as for `switchboard token mint`",
-        ),
+        Error::Http(answer) if answer.status() == 401 => ConnectError::Unauthorized,
         Error::Http(answer) => {
-            let body = answer.body().as_deref().map(String::from_utf8_lossy).unwrap_or_default();
-            format!("the gateway answered {} {body}", answer.status())
+            let body = answer.body().as_deref().unwrap_or_default();
+            ConnectError::UpgradeRefused {
+                status: answer.status(),
+                body: String::from_utf8_lossy(body).into_owned(),
+            }
         }
-        error => error.to_string(),
+        error => ConnectError::Socket(error),
     })?;
+
     loop {
         match socket.next().await {
             Some(Ok(Message::Text(text))) => match serde_json::from_str::<Frame>(&text) {
                 Ok(frame) if frame.kind == "welcome" => return Ok(socket),
                 Ok(frame) if matches!(&*frame.kind, "error" | "goodbye") => {
-                    return Err(frame.message.unwrap_or_else(|| text.to_string()));
+                    let message = frame.message.unwrap_or_else(|| text.to_string());
+                    return Err(ConnectError::Refused(message));
                 }
                 _ => {}
             },
-            Some(Ok(Message::Close(close))) => {
-                let close = close
-                    .map(|close| format!(" ({} {})", close.code, close.reason))
-                    .unwrap_or_default();
-                return Err(format!("the gateway closed the connection{close}"));
-            }
+            Some(Ok(Message::Close(Some(close)))) => return Err(ConnectError::Closed(close)),
+            Some(Ok(Message::Close(None))) => return Err(ConnectError::ClosedWithoutCode),
             Some(Ok(_)) => {}
-            Some(Err(error)) => return Err(error.to_string()),
-            None => return Err(String::from("the connection ended")),
+            Some(Err(error)) => return Err(ConnectError::Socket(error)),
+            None => return Err(ConnectError::Ended),
         }
     }
 }
 
 /// Reads messages until the test ends, then closes the connection. Returns the times of the
 /// messages.
-async fn stay(mut socket: WebSocketStream<Stream>, test: Arc<Test>) -> Vec<Duration> {
+async fn receive_messages(
+    mut socket: WebSocketStream<Stream>,
+    test: Arc<SharedState>,
+) -> Vec<Duration> {
     let mut times = Vec::new();
     loop {
         let text = tokio::select! {
@@ -305,6 +341,7 @@ async fn stay(mut socket: WebSocketStream<Stream>, test: Arc<Test>) -> Vec<Durat
                 Some(Err(_)) | None => return times,
             },
         };
+
         let now = test.begin.elapsed();
         match serde_json::from_str::<Frame>(&text) {
             Ok(Frame {
@@ -321,6 +358,7 @@ async fn stay(mut socket: WebSocketStream<Stream>, test: Arc<Test>) -> Vec<Durat
             _ => {}
         }
     }
+
     let closing = async {
         if socket.close(None).await.is_ok() {
             while let Some(Ok(_)) = socket.next().await {}

@@ -44,7 +44,13 @@ pub struct CredentialsArgs {
 }
 
 /// Creator of tokens, if the gateways need any.
-pub(super) struct Credentials(Option<(Minter, MintArgs)>);
+pub(super) enum Credentials {
+    None,
+    Tokens {
+        minter: Box<Minter>,
+        args: Box<MintArgs>,
+    },
+}
 
 impl Credentials {
     pub(super) fn new(args: &CredentialsArgs, app: Option<&str>) -> Result<Self, CommandError> {
@@ -56,8 +62,9 @@ impl Credentials {
             user_claim,
         } = args.clone();
         if secret.secret_file.is_empty() && secret.secret.is_none() && token_key_file.is_none() {
-            return Ok(Self(None));
+            return Ok(Self::None);
         }
+
         let args = MintArgs {
             publish: Vec::new(),
             user: String::new(),
@@ -76,17 +83,21 @@ impl Credentials {
             secret,
             output: OutputOptions::default(),
         };
-        Ok(Self(Some((token::minter(&args)?, args))))
+        Ok(Self::Tokens {
+            minter: Box::new(token::minter(&args)?),
+            args: Box::new(args),
+        })
     }
 
     /// Token of a user.
     pub(super) fn token(&self, user: &str) -> Result<Option<String>, CommandError> {
-        let Some((minter, args)) = &self.0 else {
+        let Self::Tokens { minter, args } = self else {
             return Ok(None);
         };
+
         let args = MintArgs {
             user: user.to_owned(),
-            ..args.clone()
+            ..MintArgs::clone(args)
         };
         Ok(Some(minter.mint(&token::claims(&args)?)))
     }

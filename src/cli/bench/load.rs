@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::json;
 use switchboard_wire::http::PushAnswer;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::super::http::{ApiClient, WITHIN, encoded};
+use super::super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::super::{CommandError, print};
 
 /// Pushes that wait for an answer at the same time. With more, the test would measure its own
@@ -47,39 +47,50 @@ impl Load {
     /// Pushes to the users in turn. An API that is too slow for the rate gets fewer pushes.
     pub(super) async fn run(
         self,
-        caller: ApiClient,
+        client: ApiClient,
         users: Vec<String>,
         stop: &CancellationToken,
     ) -> PushTotals {
-        let (caller, mut waiting, mut pushed) =
-            (Arc::new(caller), JoinSet::new(), PushTotals::default());
-        let (begin, padding) = (Instant::now(), "x".repeat(self.size));
+        let client = Arc::new(client);
+        let mut waiting = JoinSet::new();
+        let mut pushed = PushTotals::default();
+        let begin = Instant::now();
+        let padding = "x".repeat(self.size);
         let messages = if users.is_empty() {
             0
         } else {
             u64::try_from(self.messages).unwrap_or(u64::MAX)
         };
+
         while pushed.sent < messages && !stop.is_cancelled() {
-            while waiting.len() >= WAITING_MAX {
-                pushed.count(waiting.join_next().await);
+            while waiting.len() >= WAITING_MAX
+                && let Some(done) = waiting.join_next().await
+            {
+                pushed.count(done);
             }
+
             let due =
                 begin + Duration::from_secs(1).mul_f64(pushed.sent as f64 / f64::from(self.rate));
             tokio::select! {
                 () = sleep_until(due) => {}
                 () = stop.cancelled() => break,
             }
+
             let user = &users[usize::try_from(pushed.sent).unwrap_or(0) % users.len()];
             let path = format!("/v1/users/{}/push", encoded(user));
-            let (caller, body, test) = (Arc::clone(&caller), padding.clone(), self.begin);
-            waiting.spawn(async move { push(&caller, &path, &body, test).await });
+            let client = Arc::clone(&client);
+            let padding = padding.clone();
+            let test_begin = self.begin;
+            waiting.spawn(async move { push(&client, &path, &padding, test_begin).await });
             pushed.sent += 1;
+
             while let Some(done) = waiting.try_join_next() {
-                pushed.count(Some(done));
+                pushed.count(done);
             }
         }
+
         while let Some(done) = waiting.join_next().await {
-            pushed.count(Some(done));
+            pushed.count(done);
         }
         pushed.took = begin.elapsed();
         pushed
@@ -87,36 +98,34 @@ impl Load {
 }
 
 impl PushTotals {
-    fn count(
-        &mut self,
-        done: Option<Result<Result<Duration, CommandError>, tokio::task::JoinError>>,
-    ) {
-        match done.map(|done| done.expect("no push panics")) {
-            Some(Ok(took)) => {
+    fn count(&mut self, done: Result<Result<Duration, CommandError>, JoinError>) {
+        match done.expect("no push panics") {
+            Ok(took) => {
                 self.delivered += 1;
                 self.answers.push(took);
             }
-            Some(Err(failed)) => {
+            Err(failed) => {
                 self.error.get_or_insert(failed.message);
             }
-            None => {}
         }
     }
 }
 
 /// Sends one message, and returns the time until the answer.
 async fn push(
-    caller: &ApiClient,
+    client: &ApiClient,
     path: &str,
     padding: &str,
-    test: Instant,
+    test_begin: Instant,
 ) -> Result<Duration, CommandError> {
     let begin = Instant::now();
-    let sent_us = u64::try_from((begin - test).as_micros()).unwrap_or(u64::MAX);
+    let sent_us = u64::try_from((begin - test_begin).as_micros()).unwrap_or(u64::MAX);
     let body = json!({ "event": "bench", "data": { "sent_us": sent_us, "padding": padding } });
-    let answer = caller
-        .post(path, Bytes::from(body.to_string()), None, WITHIN)
+
+    let answer = client
+        .post(path, Bytes::from(body.to_string()), None, ANSWER_TIMEOUT)
         .await?;
+
     let pushed: PushAnswer = print::body("bench", &answer)?;
     if pushed.delivered == 0 {
         return Err(CommandError::new(

@@ -25,7 +25,7 @@ use crate::shutdown::Shutdown;
 use client::{Clients, WebSocketUrl};
 use credentials::{Credentials, CredentialsArgs};
 use load::Load;
-use report::Report;
+use report::{ConnectTotals, Report};
 
 /// Start of the names of all users of load tests.
 const USER_PREFIX: &str = "switchboard-bench";
@@ -94,12 +94,14 @@ impl BenchArgs {
     /// Checks the limits that concern several arguments, or this machine.
     fn check(&self) -> Result<(), CommandError> {
         let refused = |why: String| Err(CommandError::new(Exit::Usage, format!("bench: {why}")));
+
         if self.messages() > MESSAGES_MAX {
             let messages = self.messages();
             return refused(format!(
                 "{messages} messages are too many, the limit is {MESSAGES_MAX}; lower --rate or --duration"
             ));
         }
+
         let files = net::open_as_many_as_allowed();
         if self.clients as usize + OTHER_FILES > files {
             return refused(format!(
@@ -115,38 +117,45 @@ impl BenchArgs {
 pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
     args.check()?;
     let credentials = Credentials::new(&args.credentials, args.api.app())?;
-    let caller = ApiClient::new(&args.api)?;
-    let urls = urls(args, &caller).await?;
+    let client = ApiClient::new(&args.api)?;
+    let urls = urls(args, &client).await?;
     let users = format!("{USER_PREFIX}-{:016x}", random::number());
-    print::note(&plan(args, &caller, &urls, &users));
+    print::note(&plan(args, &client, &urls, &users));
 
-    let (shutdown, mut tasks) = (Shutdown::default(), JoinSet::new());
+    let shutdown = Shutdown::default();
+    let mut tasks = JoinSet::new();
     tasks.spawn(shutdown.clone().on_signals());
+
     let mut clients = Clients::new(users, urls, credentials, shutdown.stop.child_token());
     let test = async {
         let begin = Instant::now();
-        let connected = (clients.connect(args.clients).await?, begin.elapsed());
+        let welcomes = clients.connect(args.clients).await?;
+        let connected = ConnectTotals {
+            welcomes,
+            took: begin.elapsed(),
+        };
+
         let load = Load {
             rate: args.rate,
             messages: args.messages(),
             size: args.size as usize,
             begin: clients.begin(),
         };
-        let pushed = load.run(caller, clients.users(), &shutdown.stop).await;
+        let pushed = load.run(client, clients.users(), &shutdown.stop).await;
+
+        let deadline = Deadline::after(LAST_MESSAGES);
         clients
-            .received(
-                pushed.delivered,
-                Deadline::after(LAST_MESSAGES),
-                &shutdown.stop,
-            )
+            .received(pushed.delivered, deadline, &shutdown.stop)
             .await;
         Ok::<_, CommandError>((connected, pushed))
     };
+
     let done = tokio::select! {
         done = test => done,
         () = shutdown.kill.cancelled() => return Err(CommandError::new(Exit::Failed, "bench: ended at once")),
     };
     let latencies = clients.close().await;
+
     let (connected, pushed) = done?;
     let report = Report::new(
         args,
@@ -160,11 +169,11 @@ pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
 }
 
 /// URLs for clients: the given ones, or those that the gateways announce.
-async fn urls(args: &BenchArgs, caller: &ApiClient) -> Result<Vec<WebSocketUrl>, CommandError> {
+async fn urls(args: &BenchArgs, client: &ApiClient) -> Result<Vec<WebSocketUrl>, CommandError> {
     let usage = |why: String| CommandError::new(Exit::Usage, format!("bench: {why}"));
     let mut given = args.urls.clone();
     if given.is_empty() {
-        let list: Gateways = print::body("bench", &caller.get("/v1/gateways").await?)?;
+        let list: Gateways = print::body("bench", &client.get("/v1/gateways").await?)?;
         let open = list
             .gateways
             .into_iter()
@@ -176,6 +185,7 @@ async fn urls(args: &BenchArgs, caller: &ApiClient) -> Result<Vec<WebSocketUrl>,
             "no gateway announces a URL for clients; name one with --url ws://HOST:PORT/ws",
         )));
     }
+
     let parse = |url: &str| {
         url.parse()
             .map(|url: WebSocketUrl| url.in_app(args.api.app()))
@@ -187,7 +197,7 @@ async fn urls(args: &BenchArgs, caller: &ApiClient) -> Result<Vec<WebSocketUrl>,
 }
 
 /// Sentence that says what the test will do.
-fn plan(args: &BenchArgs, caller: &ApiClient, urls: &[WebSocketUrl], users: &str) -> String {
+fn plan(args: &BenchArgs, client: &ApiClient, urls: &[WebSocketUrl], users: &str) -> String {
     let BenchArgs {
         clients,
         rate,
@@ -196,11 +206,12 @@ fn plan(args: &BenchArgs, caller: &ApiClient, urls: &[WebSocketUrl], users: &str
         ..
     } = args;
     let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
-    let api = caller
+    let api = client
         .apis()
         .first()
         .map(|api| net::http::without_secrets(api))
         .unwrap_or_default();
+
     format!(
         "switchboard: connects {clients} clients to {} as users {users}-1 to {users}-{clients}, then sends {rate} pushes per \
          second of {size} bytes through {api} for {duration:?}, and disconnects all. Ctrl-C ends it earlier",

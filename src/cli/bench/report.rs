@@ -8,6 +8,14 @@ use super::super::{CommandError, Exit, OutputOptions};
 use super::BenchArgs;
 use super::load::PushTotals;
 
+/// Times of the phase in which the clients connect.
+pub(super) struct ConnectTotals {
+    /// Time of each client until its welcome.
+    pub(super) welcomes: Vec<Duration>,
+    /// Duration of the whole phase.
+    pub(super) took: Duration,
+}
+
 /// Result of a load test.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -38,20 +46,21 @@ struct Figures {
 impl Figures {
     fn of(mut times: Vec<Duration>, within: Duration) -> Self {
         times.sort_unstable();
+
         // The smallest time that at least this share of all times does not exceed.
-        let at = |percent: usize| {
+        let percentile = |percent: usize| {
             let place = (times.len() * percent).div_ceil(100).max(1);
             times
                 .get(place - 1)
                 .map(|time| (time.as_secs_f64() * 1e6).round() / 1e3)
         };
         let per_second = times.len() as f64 / within.as_secs_f64().max(f64::EPSILON);
-        let [p50_ms, p99_ms, max_ms] = [50, 99, 100].map(at);
+
         Self {
             count: times.len(),
-            p50_ms,
-            p99_ms,
-            max_ms,
+            p50_ms: percentile(50),
+            p99_ms: percentile(99),
+            max_ms: percentile(100),
             per_second: (per_second * 10.0).round() / 10.0,
         }
     }
@@ -75,18 +84,18 @@ impl Figures {
 impl Report {
     pub(super) fn new(
         args: &BenchArgs,
-        (connected, connecting): (Vec<Duration>, Duration),
+        connected: ConnectTotals,
         pushed: PushTotals,
         received: Vec<Duration>,
         is_interrupted: bool,
     ) -> Self {
         Self {
             clients: args.clients,
-            connected: connected.len(),
+            connected: connected.welcomes.len(),
             sent: pushed.sent,
             received: received.len(),
             is_interrupted,
-            connect: Figures::of(connected, connecting),
+            connect: Figures::of(connected.welcomes, connected.took),
             push_answer: Figures::of(pushed.answers, pushed.took),
             push_to_client: Figures::of(received, pushed.took),
             error: pushed.error,
@@ -98,6 +107,7 @@ impl Report {
         if !output.is_text() {
             return output.value(self);
         }
+
         let mut table = output.table(&["", "count", "p50", "p99", "max", "per second"], &[]);
         table.row(self.connect.cells("connect"), []);
         table.row(self.push_answer.cells("push, answer of the API"), []);
@@ -114,6 +124,7 @@ impl Report {
         if self.received as u64 >= self.sent {
             return Ok(());
         }
+
         let why = self
             .error
             .as_deref()

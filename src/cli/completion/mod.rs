@@ -59,7 +59,7 @@ pub enum Shell {
 
 /// Kind of the names that an argument takes. A mark on the argument, for completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Name {
+pub(super) enum NameKind {
     App,
     Gateway,
     Node,
@@ -68,10 +68,10 @@ pub(super) enum Name {
     Webhook,
 }
 
-impl ArgExt for Name {}
+impl ArgExt for NameKind {}
 
 /// Function that returns the known names of a kind.
-type KnownNames = Arc<dyn Fn(Name) -> Vec<String> + Send + Sync>;
+type KnownNames = Arc<dyn Fn(NameKind) -> Vec<String> + Send + Sync>;
 
 /// Prints the script for a shell.
 pub(super) fn run(args: &CompletionArgs) -> Result<(), CommandError> {
@@ -89,6 +89,7 @@ fn program() -> String {
     if !name.as_encoded_bytes().contains(&b'/') {
         return String::from("switchboard");
     }
+
     let path = std::path::absolute(Path::new(&name)).unwrap_or_else(|_| name.into());
     in_quotes(&path.to_string_lossy())
 }
@@ -110,25 +111,21 @@ pub async fn answer(command: &Command, shell: &OsStr, arguments: &[OsString]) ->
     let shell = shell
         .to_str()
         .and_then(|name| Shell::from_str(name, true).ok());
-    let (Some(shell), false) = (shell, words.is_empty()) else {
+    let Some(shell) = shell.filter(|_| !words.is_empty()) else {
         let message =
             format!("{SHELL_VARIABLE} is for the scripts of `switchboard completion`; unset it");
         CommandError::new(Exit::Usage, message).report();
         return Exit::Usage;
     };
+
     for candidate in candidates(command, &words).await {
         let value = candidate.get_value().to_string_lossy();
         let help = candidate
             .get_help()
             .map(ToString::to_string)
             .unwrap_or_default();
-        if print::line(
-            shell
-                .line(&value, help.lines().next().unwrap_or_default())
-                .as_bytes(),
-        )
-        .is_err()
-        {
+        let line = shell.line(&value, help.lines().next().unwrap_or_default());
+        if print::line(line.as_bytes()).is_err() {
             break;
         }
     }
@@ -158,28 +155,27 @@ impl Shell {
 /// Candidates for the last of these words.
 async fn candidates(command: &Command, words: &[OsString]) -> Vec<CompletionCandidate> {
     // The first round shows whether names are needed at all, because reading them takes time.
-    let needed: Arc<OnceLock<Name>> = Arc::default();
+    let needed: Arc<OnceLock<NameKind>> = Arc::default();
     let noted = Arc::clone(&needed);
-    let found = round(
-        command,
-        words,
-        &(Arc::new(move |kind| {
-            noted.get_or_init(|| kind);
-            Vec::new()
-        }) as KnownNames),
-    );
+    let note_kind: KnownNames = Arc::new(move |kind| {
+        noted.get_or_init(|| kind);
+        Vec::new()
+    });
+    let found = complete_with(command, words, &note_kind);
     let Some(kind) = needed.get() else {
         return found;
     };
-    let names = known(*kind, command, words).await.unwrap_or_default();
-    round(
-        command,
-        words,
-        &(Arc::new(move |_| names.clone()) as KnownNames),
-    )
+
+    let names = read_names(*kind, command, words).await.unwrap_or_default();
+    let names: KnownNames = Arc::new(move |_| names.clone());
+    complete_with(command, words, &names)
 }
 
-fn round(command: &Command, words: &[OsString], names: &KnownNames) -> Vec<CompletionCandidate> {
+fn complete_with(
+    command: &Command,
+    words: &[OsString],
+    names: &KnownNames,
+) -> Vec<CompletionCandidate> {
     let mut command = with_names(command.clone(), names);
     let folder = std::env::current_dir().ok();
     complete(
@@ -193,7 +189,7 @@ fn round(command: &Command, words: &[OsString], names: &KnownNames) -> Vec<Compl
 
 /// Adds the names to all marked arguments of a command and its subcommands.
 fn with_names(command: Command, names: &KnownNames) -> Command {
-    let mut command = command.mut_args(|arg| match arg.get::<Name>().copied() {
+    let mut command = command.mut_args(|arg| match arg.get::<NameKind>().copied() {
         Some(kind) => {
             let names = Arc::clone(names);
             arg.add(ArgValueCandidates::new(move || {
@@ -202,6 +198,7 @@ fn with_names(command: Command, names: &KnownNames) -> Command {
         }
         None => arg,
     });
+
     let below: Vec<String> = command
         .get_subcommands()
         .map(|verb| verb.get_name().to_owned())
@@ -213,71 +210,64 @@ fn with_names(command: Command, names: &KnownNames) -> Command {
 }
 
 /// Names of this kind, if they can be read in time.
-async fn known(kind: Name, command: &Command, words: &[OsString]) -> Option<Vec<String>> {
-    if kind == Name::Profile {
+async fn read_names(kind: NameKind, command: &Command, words: &[OsString]) -> Option<Vec<String>> {
+    if kind == NameKind::Profile {
         return Some(profiles::names());
     }
-    let caller = ApiClient::new(&api_options(command, words)?)
+
+    let client = ApiClient::new(&api_options(command, words)?)
         .ok()?
         .with_timeout(Some(NAMES_WITHIN));
     let path = match kind {
-        Name::App => "/v1/apps",
-        Name::Gateway => "/v1/gateways?consistency=cached",
-        Name::Node => "/v1/cluster",
-        Name::Key => "/v1/keys",
-        Name::Webhook => "/v1/webhooks",
-        Name::Profile => return None,
+        NameKind::App => "/v1/apps",
+        NameKind::Gateway => "/v1/gateways?consistency=cached",
+        NameKind::Node => "/v1/cluster",
+        NameKind::Key => "/v1/keys",
+        NameKind::Webhook => "/v1/webhooks",
+        NameKind::Profile => return None,
     };
-    let answer = caller.get(path).await.ok()?;
+    let answer = client.get(path).await.ok()?;
+
     let names: Vec<String> = match kind {
-        Name::App => print::body::<AppList>(path, &answer)
-            .ok()?
-            .apps
-            .into_iter()
-            .map(|it| it.id)
-            .collect(),
-        Name::Gateway => print::body::<Gateways>(path, &answer)
-            .ok()?
-            .gateways
-            .into_iter()
-            .map(|it| it.id)
-            .collect(),
-        Name::Node => print::body::<Cluster>(path, &answer)
-            .ok()?
-            .members
-            .iter()
-            .map(|it| it.id.to_string())
-            .collect(),
-        Name::Key => print::body::<KeyList>(path, &answer)
-            .ok()?
-            .keys
-            .into_iter()
-            .map(|it| it.name)
-            .collect(),
-        _ => print::body::<WebhookList>(path, &answer)
-            .ok()?
-            .webhooks
-            .into_iter()
-            .map(|it| it.id)
-            .collect(),
+        NameKind::App => {
+            let list: AppList = print::body(path, &answer).ok()?;
+            list.apps.into_iter().map(|app| app.id).collect()
+        }
+        NameKind::Gateway => {
+            let Gateways { gateways, .. } = print::body(path, &answer).ok()?;
+            gateways.into_iter().map(|gateway| gateway.id).collect()
+        }
+        NameKind::Node => {
+            let Cluster { members, .. } = print::body(path, &answer).ok()?;
+            members.iter().map(|member| member.id.to_string()).collect()
+        }
+        NameKind::Key => {
+            let list: KeyList = print::body(path, &answer).ok()?;
+            list.keys.into_iter().map(|key| key.name).collect()
+        }
+        NameKind::Webhook => {
+            let list: WebhookList = print::body(path, &answer).ok()?;
+            list.webhooks.into_iter().map(|hook| hook.id).collect()
+        }
+        NameKind::Profile => return None,
     };
-    Some(
-        names
-            .into_iter()
-            .filter(|name| !name.contains(char::is_control))
-            .take(NAMES_MAX)
-            .collect(),
-    )
+
+    let printable = names
+        .into_iter()
+        .filter(|name| !name.contains(char::is_control));
+    Some(printable.take(NAMES_MAX).collect())
 }
 
 /// Options of the API that the typed command would call, with those of the environment and the
 /// configuration file. Trusts the authorities in `--ca-file`.
 fn api_options(command: &Command, words: &[OsString]) -> Option<ApiOptions> {
+    // The typed line is incomplete, so its flags are parsed as those of a complete command.
     let mut line = vec![
         OsString::from("switchboard"),
         OsString::from("whereis"),
         OsString::from("anybody"),
     ];
+
     let mut typed = words[..words.len() - 1].iter();
     while let Some(word) = typed.next() {
         let text = word.to_string_lossy();
@@ -290,6 +280,7 @@ fn api_options(command: &Command, words: &[OsString]) -> Option<ApiOptions> {
             line.push(word.clone());
         }
     }
+
     let matches = command.clone().try_get_matches_from(line).ok()?;
     if let Some(file) = matches.get_one::<std::path::PathBuf>("ca_file") {
         Authorities::read(file).ok()?.trust();
@@ -315,7 +306,7 @@ mod tests {
     fn completed(line: &str, known: &'static str) -> Vec<String> {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         let names: KnownNames = Arc::new(move |kind| vec![format!("{known}-{kind:?}")]);
-        let found = round(&<Line as clap::CommandFactory>::command(), &words, &names);
+        let found = complete_with(&<Line as clap::CommandFactory>::command(), &words, &names);
         found
             .iter()
             .map(|found| found.get_value().to_string_lossy().into_owned())

@@ -8,6 +8,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,9 +16,9 @@ use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use super::{CommandError, Exit, print};
 use crate::installation::{is_data_dir, standalone_node_dir};
-use plan::Plan;
+use plan::{Plan, PlanError};
 use processes::Role;
-use settings::Template;
+use settings::{Successor, Template};
 use steps::{CONFIG_DIR, STATE_DIR, Steps};
 
 /// Examples in the long help.
@@ -70,17 +71,13 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CommandError> {
 
 /// Writes the files, and returns the next steps.
 fn write(args: &InitArgs) -> Result<String, CommandError> {
-    let refused = |why: String| CommandError::new(Exit::Usage, format!("init: {why}"));
     let processes = processes::parse(&args.nodes, &args.gateways).map_err(refused)?;
-    let dir = absolute("--dir", &args.dir).map_err(refused)?;
-    let from = args
-        .from
-        .as_deref()
-        .map(standalone_dir)
-        .transpose()
-        .map_err(refused)?;
+    let dir = absolute("--dir", &args.dir)?;
+    let from = args.from.as_deref().map(standalone_dir).transpose()?;
+
     let successor = from.as_deref().zip(processes.first());
-    let (config_dir, state_dir) = (args.config_dir.as_str(), args.state_dir.as_str());
+    let config_dir = args.config_dir.as_str();
+    let state_dir = args.state_dir.as_str();
     let template = Template {
         cluster: &args.cluster,
         nodes: processes
@@ -90,28 +87,30 @@ fn write(args: &InitArgs) -> Result<String, CommandError> {
             .collect(),
         config_dir,
         state_dir,
-        successor: successor.map(|(from, node)| {
-            (
-                node,
-                standalone_node_dir(from).to_string_lossy().into_owned(),
-            )
+        successor: successor.map(|(from, node)| Successor {
+            node,
+            data_dir: standalone_node_dir(from).to_string_lossy().into_owned(),
         }),
     };
-    let failed = |why: String| CommandError::new(Exit::Failed, format!("init: {why}"));
+
+    let failed = |error: PlanError| CommandError::new(Exit::Failed, format!("init: {error}"));
     let plan = Plan::new(&dir, from.as_deref(), &processes, &template).map_err(failed)?;
     plan.write().map_err(failed)?;
-    let successor = successor.map(|(_, node)| node);
-    let (files, has_targets) = (&plan.files, plan.targets.is_some());
-    Ok(Steps {
+
+    let steps = Steps {
         dir: &dir,
         config_dir,
         state_dir,
         processes: &processes,
-        files,
-        successor,
-        has_targets,
-    }
-    .text())
+        files: &plan.files,
+        successor: successor.map(|(_, node)| node),
+        has_targets: plan.targets.is_some(),
+    };
+    Ok(steps.text())
+}
+
+fn refused(why: impl Display) -> CommandError {
+    CommandError::new(Exit::Usage, format!("init: {why}"))
 }
 
 /// Parses a directory on the hosts, and removes slashes at its end.
@@ -127,27 +126,31 @@ fn dir_on_hosts(text: &str) -> Result<String, &'static str> {
 }
 
 /// Absolute path that can stand in a configuration file and in a comment for a shell.
-fn absolute(flag: &str, dir: &Path) -> Result<PathBuf, String> {
-    let path =
-        std::path::absolute(dir).map_err(|error| format!("{flag} {}: {error}", dir.display()))?;
+fn absolute(flag: &str, dir: &Path) -> Result<PathBuf, CommandError> {
+    let path = std::path::absolute(dir)
+        .map_err(|error| refused(format!("{flag} {}: {error}", dir.display())))?;
+
     match path.to_str() {
         Some(text) if !text.contains(char::is_control) => Ok(path),
-        _ => Err(format!(
+        _ => Err(refused(format!(
             "{flag} {}: give a path in UTF-8, without control characters",
             path.display()
-        )),
+        ))),
     }
 }
 
 /// Checks that `switchboard standalone` has run in a directory.
-fn standalone_dir(dir: &Path) -> Result<PathBuf, String> {
+fn standalone_dir(dir: &Path) -> Result<PathBuf, CommandError> {
     let dir = absolute("--from", dir)?;
     match dir.read_dir() {
         Ok(_) if is_data_dir(&standalone_node_dir(&dir)) => Ok(dir),
-        Ok(_) => Err(format!(
+        Ok(_) => Err(refused(format!(
             "--from {}: this is not the --data-dir of `switchboard standalone`",
             dir.display()
-        )),
-        Err(error) => Err(format!("--from {} can't be read: {error}", dir.display())),
+        ))),
+        Err(error) => Err(refused(format!(
+            "--from {} can't be read: {error}",
+            dir.display()
+        ))),
     }
 }

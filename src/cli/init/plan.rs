@@ -3,13 +3,43 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use switchboard_runtime::net::read_text;
+use switchboard_runtime::net::{TextFileError, read_text};
 use switchboard_runtime::secret_file::without_filler;
 
 use super::processes::{Process, Role};
-use super::settings::{Template, names_secret};
+use super::settings::{Template, UpdateError, names_secret};
 use super::targets::{self, TARGETS};
 use crate::installation::{self, CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, keep_or_write};
+
+/// Reason why a run writes no files, or not all of them.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PlanError {
+    #[error("{dir} can't be read: {source}")]
+    ReadDir { dir: PathBuf, source: io::Error },
+    #[error(transparent)]
+    ReadFile(#[from] TextFileError),
+    #[error("{path} can't be written: {source}")]
+    Write { path: PathBuf, source: io::Error },
+    #[error(
+        "{path} belongs to a process that {} does not name; name the old hosts and the new ones. To give it up, \
+         {}stop it, and delete this file",
+        role.flag(),
+        if *role == Role::Node { "run `switchboard members remove` for it, " } else { "" }
+    )]
+    OmittedProcess { path: PathBuf, role: Role },
+    #[error("{path}: {source}; correct the file, or delete it to get a new one")]
+    Settings { path: PathBuf, source: UpdateError },
+    #[error("{0} holds no secret; put one there, or delete the file")]
+    EmptySecret(PathBuf),
+    #[error(
+        "{0} and {1} differ, and no secret is overwritten; delete the one that the cluster does not use"
+    )]
+    SecretsDiffer(PathBuf, PathBuf),
+    #[error(
+        "{path} is missing, and a new secret would not fit {used_by}; copy the one in use there"
+    )]
+    MissingSecret { path: PathBuf, used_by: PathBuf },
+}
 
 /// Effect of a run on a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,11 +64,22 @@ enum Content {
     Secret,
 }
 
+/// Configuration file of an earlier run.
+struct EarlierFile {
+    role: Role,
+    path: PathBuf,
+}
+
+/// File with a secret, in the folder of the run.
+struct SecretFile {
+    name: &'static str,
+    text: String,
+}
+
 /// Files of a run.
 pub(super) struct Plan<'a> {
     dir: &'a Path,
-    /// Names and texts of the secrets.
-    secrets: Vec<(&'static str, String)>,
+    secrets: Vec<SecretFile>,
     pub(super) files: Vec<HostFile>,
     /// Text of the file of targets; `None` without hosts, and if its list can't be updated.
     pub(super) targets: Option<String>,
@@ -52,12 +93,15 @@ impl<'a> Plan<'a> {
         from: Option<&Path>,
         processes: &[Process],
         template: &Template<'_>,
-    ) -> Result<Self, String> {
-        let earlier = configuration_files(dir)
-            .map_err(|error| format!("{} can't be read: {error}", dir.display()))?;
+    ) -> Result<Self, PlanError> {
+        let earlier = configuration_files(dir).map_err(|source| PlanError::ReadDir {
+            dir: dir.to_owned(),
+            source,
+        })?;
         if !processes.is_empty() {
             refuse_omitted(dir, &earlier, processes)?;
         }
+
         let files = processes
             .iter()
             .map(|process| settings_file(dir, process, template))
@@ -73,22 +117,18 @@ impl<'a> Plan<'a> {
             files,
             targets,
         };
-        let of_hosts = earlier.iter().filter_map(|(_, file)| file.parent());
-        let of_hosts = of_hosts
-            .map(Path::to_owned)
-            .chain(processes.iter().map(|process| dir.join(&process.host)));
-        let folders: Vec<PathBuf> = from
-            .into_iter()
-            .chain([dir])
-            .map(Path::to_owned)
-            .chain(of_hosts)
-            .collect();
+
+        let mut folders: Vec<PathBuf> = from.into_iter().chain([dir]).map(Path::to_owned).collect();
+        let earlier_hosts = earlier.iter().filter_map(|file| file.path.parent());
+        folders.extend(earlier_hosts.map(Path::to_owned));
+        folders.extend(processes.iter().map(|process| dir.join(&process.host)));
+
         for name in [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET] {
             let text = match existing_secret(name, &folders)? {
                 Some(text) => text,
                 None => new_secret(name, dir, from, &earlier)?,
             };
-            plan.secrets.push((name, text));
+            plan.secrets.push(SecretFile { name, text });
             plan.add_copies(name, processes);
         }
         Ok(plan)
@@ -101,6 +141,7 @@ impl<'a> Plan<'a> {
             let is_needed = of_host().any(
                 |file| matches!(&file.content, Content::Settings(text) if names_secret(text, name)),
             );
+
             if is_needed && of_host().all(|file| file.name != name) {
                 let change = if self.dir.join(host).join(name).exists() {
                     Change::None
@@ -118,13 +159,17 @@ impl<'a> Plan<'a> {
     }
 
     /// Writes the secrets first, so that a further run completes an interrupted one.
-    pub(super) fn write(&self) -> Result<(), String> {
-        let unwritten =
-            |path: &Path, error: io::Error| format!("{} can't be written: {error}", path.display());
-        for (name, text) in &self.secrets {
+    pub(super) fn write(&self) -> Result<(), PlanError> {
+        let unwritten = |path: &Path, source| PlanError::Write {
+            path: path.to_owned(),
+            source,
+        };
+
+        for SecretFile { name, text } in &self.secrets {
             let path = self.dir.join(name);
             keep_or_write(&path, text).map_err(|error| unwritten(&path, error))?;
         }
+
         for file in &self.files {
             let path = self.dir.join(&file.host).join(&file.name);
             let written = match (&file.content, file.change) {
@@ -132,10 +177,13 @@ impl<'a> Plan<'a> {
                 (Content::Settings(text), Change::New) => keep_or_write(&path, text),
                 (Content::Settings(text), Change::Updated) => installation::rewrite(&path, text),
                 // A run beside this one may have written its secret first.
-                (Content::Secret, _) => keep_or_write(&path, &read(&self.dir.join(&file.name))?),
+                (Content::Secret, _) => {
+                    keep_or_write(&path, &read_text(&self.dir.join(&file.name))?)
+                }
             };
             written.map_err(|error| unwritten(&path, error))?;
         }
+
         let Some(text) = &self.targets else {
             return Ok(());
         };
@@ -153,45 +201,41 @@ fn targets_text(
     dir: &Path,
     cluster: &str,
     processes: &[Process],
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, PlanError> {
     Ok(match read_if_there(&dir.join(TARGETS))? {
         Some(before) => targets::updated(&before, processes),
         None => Some(targets::text(cluster, processes)),
     })
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    read_text(path).map_err(|error| error.to_string())
-}
-
 /// Text of a file; `None` if there is no such file.
-fn read_if_there(path: &Path) -> Result<Option<String>, String> {
+fn read_if_there(path: &Path) -> Result<Option<String>, PlanError> {
     if matches!(path.try_exists(), Ok(false)) {
         Ok(None)
     } else {
-        read(path).map(Some)
+        Ok(Some(read_text(path)?))
     }
 }
 
 /// Configuration files of earlier runs.
-fn configuration_files(dir: &Path) -> io::Result<Vec<(Role, PathBuf)>> {
+fn configuration_files(dir: &Path) -> io::Result<Vec<EarlierFile>> {
     let mut found = Vec::new();
     if !dir.try_exists()? {
         return Ok(found);
     }
+
     for entry in dir.read_dir()? {
         // Files and foreign folders, such as lost+found, belong to no host.
         for file in entry?.path().read_dir().into_iter().flatten() {
             let file = file?;
-            found.extend(
-                file.file_name()
-                    .to_str()
-                    .and_then(Role::of_file)
-                    .map(|role| (role, file.path())),
-            );
+            if let Some(role) = file.file_name().to_str().and_then(Role::of_file) {
+                let path = file.path();
+                found.push(EarlierFile { role, path });
+            }
         }
     }
-    found.sort_by(|a, b| a.1.cmp(&b.1));
+
+    found.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(found)
 }
 
@@ -199,56 +243,44 @@ fn configuration_files(dir: &Path) -> io::Result<Vec<(Role, PathBuf)>> {
 /// second cluster, and an omitted gateway would keep its old list.
 fn refuse_omitted(
     dir: &Path,
-    earlier: &[(Role, PathBuf)],
+    earlier: &[EarlierFile],
     processes: &[Process],
-) -> Result<(), String> {
+) -> Result<(), PlanError> {
     let is_named = |file: &Path| {
         processes
             .iter()
             .any(|process| dir.join(&process.host).join(process.file()) == file)
     };
-    let Some((role, file)) = earlier.iter().find(|(_, file)| !is_named(file)) else {
-        return Ok(());
-    };
-    let first = if *role == Role::Node {
-        "run `switchboard members remove` for it, "
-    } else {
-        ""
-    };
-    Err(format!(
-        "{} belongs to a process that {} does not name; name the old hosts and the new ones. To give it up, \
-         {first}stop it, and delete this file",
-        file.display(),
-        role.flag()
-    ))
+
+    match earlier.iter().find(|file| !is_named(&file.path)) {
+        Some(omitted) => Err(PlanError::OmittedProcess {
+            path: omitted.path.clone(),
+            role: omitted.role,
+        }),
+        None => Ok(()),
+    }
 }
 
 fn settings_file(
     dir: &Path,
     process: &Process,
     template: &Template<'_>,
-) -> Result<HostFile, String> {
+) -> Result<HostFile, PlanError> {
     let path = dir.join(&process.host).join(process.file());
     let (change, text) = match read_if_there(&path)? {
         None => (Change::New, template.text(process)),
         Some(before) => {
-            let refused = |why| {
-                format!(
-                    "{}: {why}; correct the file, or delete it to get a new one",
-                    path.display()
-                )
-            };
-            let text = template.updated(process, &before).map_err(refused)?;
-            (
-                if text == before {
-                    Change::None
-                } else {
-                    Change::Updated
-                },
-                text,
-            )
+            let text = template
+                .updated(process, &before)
+                .map_err(|source| PlanError::Settings { path, source })?;
+            if text == before {
+                (Change::None, text)
+            } else {
+                (Change::Updated, text)
+            }
         }
     };
+
     Ok(HostFile {
         host: process.host.clone(),
         name: process.file(),
@@ -258,7 +290,7 @@ fn settings_file(
 }
 
 /// Text of a secret that exists in one of the folders. All of its copies have to agree.
-fn existing_secret(name: &str, folders: &[PathBuf]) -> Result<Option<String>, String> {
+fn existing_secret(name: &str, folders: &[PathBuf]) -> Result<Option<String>, PlanError> {
     let words = |text: &str| -> Vec<String> {
         without_filler(text)
             .unwrap_or_default()
@@ -266,24 +298,19 @@ fn existing_secret(name: &str, folders: &[PathBuf]) -> Result<Option<String>, St
             .map(str::to_owned)
             .collect()
     };
+
     let mut first: Option<(PathBuf, String)> = None;
     for path in folders.iter().map(|folder| folder.join(name)) {
         let Some(text) = read_if_there(&path)? else {
             continue;
         };
         if words(&text).is_empty() {
-            return Err(format!(
-                "{} holds no secret; put one there, or delete the file",
-                path.display()
-            ));
+            return Err(PlanError::EmptySecret(path));
         }
+
         let (known_path, known) = first.get_or_insert_with(|| (path.clone(), text.clone()));
         if words(known) != words(&text) {
-            return Err(format!(
-                "{} and {} differ, and no secret is overwritten; delete the one that the cluster does not use",
-                known_path.display(),
-                path.display()
-            ));
+            return Err(PlanError::SecretsDiffer(known_path.clone(), path));
         }
     }
     Ok(first.map(|(_, text)| text))
@@ -294,20 +321,20 @@ fn new_secret(
     name: &str,
     dir: &Path,
     from: Option<&Path>,
-    earlier: &[(Role, PathBuf)],
-) -> Result<String, String> {
-    let mut user = from.filter(|_| name == CLUSTER_SECRET);
-    for (_, file) in earlier {
-        if names_secret(&read(file)?, name) {
-            user = user.or(Some(file));
+    earlier: &[EarlierFile],
+) -> Result<String, PlanError> {
+    let mut used_by = from.filter(|_| name == CLUSTER_SECRET);
+    for file in earlier {
+        if names_secret(&read_text(&file.path)?, name) {
+            used_by = used_by.or(Some(&file.path));
         }
     }
-    match user {
+
+    match used_by {
         None => Ok(installation::new_secret()),
-        Some(user) => Err(format!(
-            "{} is missing, and a new secret would not fit {}; copy the one in use there",
-            dir.join(name).display(),
-            user.display()
-        )),
+        Some(used_by) => Err(PlanError::MissingSecret {
+            path: dir.join(name),
+            used_by: used_by.to_owned(),
+        }),
     }
 }

@@ -87,6 +87,7 @@ impl Process {
             _ => (text, None),
         };
         let host = parse_host(host)?;
+
         let peer_port = port.map_or(Some(role.usual_port()), |port| port.parse().ok());
         let peer_port = peer_port.filter(|port| *port > CLIENTS_BELOW).ok_or_else(|| {
             format!(
@@ -95,12 +96,14 @@ impl Process {
                 role.usual_port()
             )
         })?;
+
         let process = Self {
             role,
             host,
             peer_port,
         };
-        check_reachable(&process.peer()).map(|()| process)
+        check_reachable(&process.peer())?;
+        Ok(process)
     }
 
     pub(super) fn api_port(&self) -> u16 {
@@ -112,11 +115,11 @@ impl Process {
     }
 
     fn ports(&self) -> Vec<u16> {
-        let of_clients = (self.role == Role::Gateway).then(|| self.clients_port());
-        [self.peer_port, self.api_port()]
-            .into_iter()
-            .chain(of_clients)
-            .collect()
+        let mut ports = vec![self.peer_port, self.api_port()];
+        if self.role == Role::Gateway {
+            ports.push(self.clients_port());
+        }
+        ports
     }
 
     /// Address of a port for others.
@@ -149,7 +152,7 @@ impl Process {
 
     /// Name that differs between the processes of a role on one host: `name`, followed by an
     /// unusual port.
-    pub(super) fn own(&self, name: &str) -> String {
+    pub(super) fn instance_name(&self, name: &str) -> String {
         if self.peer_port == self.role.usual_port() {
             name.to_owned()
         } else {
@@ -159,7 +162,7 @@ impl Process {
 
     /// Name of the configuration file.
     pub(super) fn file(&self) -> String {
-        format!("{}.toml", self.own(self.role.verb()))
+        format!("{}.toml", self.instance_name(self.role.verb()))
     }
 }
 
@@ -172,6 +175,7 @@ fn parse_host(text: &str) -> Result<String, String> {
     if let Ok(ip) = bare.parse::<Ipv6Addr>() {
         return Ok(ip.to_canonical().to_string());
     }
+
     let is_label = |label: &str| {
         !label.is_empty()
             && !label.starts_with('-')
@@ -179,18 +183,14 @@ fn parse_host(text: &str) -> Result<String, String> {
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
     };
-    if text.len() > NAME_BYTES_MAX
-        || !text
-            .strip_suffix('.')
-            .unwrap_or(text)
-            .split('.')
-            .all(is_label)
-    {
+    let mut labels = text.strip_suffix('.').unwrap_or(text).split('.');
+    if text.len() > NAME_BYTES_MAX || !labels.all(is_label) {
         return Err(format!(
             "a host is a name of at most {NAME_BYTES_MAX} ASCII characters or an IP address, without scheme and user, \
              such as sb-1.example.com, 10.0.0.1 or [fd00::1]:7200; put commas between hosts"
         ));
     }
+
     Ok(text.to_ascii_lowercase())
 }
 
@@ -209,6 +209,7 @@ pub(super) fn parse(nodes: &[String], gateways: &[String]) -> Result<Vec<Process
                 role.flag()
             ));
         }
+
         for host in named {
             processes.push(
                 Process::parse(role, host)
@@ -216,6 +217,7 @@ pub(super) fn parse(nodes: &[String], gateways: &[String]) -> Result<Vec<Process
             );
         }
     }
+
     check_ports(&processes)?;
     match processes.iter().find(|process| process.is_loopback()) {
         Some(local) if !processes.iter().all(Process::is_loopback) => Err(format!(

@@ -19,20 +19,46 @@ pub(super) struct Template<'a> {
     pub(super) config_dir: &'a str,
     /// Folder of data and backups on the hosts.
     pub(super) state_dir: &'a str,
-    /// Node that continues a standalone installation, with the data directory of that one.
-    pub(super) successor: Option<(&'a Process, String)>,
+    pub(super) successor: Option<Successor<'a>>,
+}
+
+/// Node that continues a standalone installation.
+#[derive(Debug)]
+pub(super) struct Successor<'a> {
+    pub(super) node: &'a Process,
+    /// Data directory of the node in that installation.
+    pub(super) data_dir: String,
+}
+
+/// Reason why an existing file can't get the current list of nodes.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UpdateError {
+    #[error("it is not TOML: {0}")]
+    Syntax(#[from] toml::de::Error),
+    #[error("its `{key}` is {found}, but these arguments need {wanted}")]
+    Conflict {
+        key: &'static str,
+        found: String,
+        wanted: String,
+    },
+    #[error("it has no `{}` in [{}]", .0.list_key(), .0.verb())]
+    NoList(Role),
 }
 
 impl Template<'_> {
     /// Text of a new file.
     pub(super) fn text(&self, process: &Process) -> String {
-        let (verb, list) = (process.role.verb(), process.role.list_key());
+        let verb = process.role.verb();
+        let list = process.role.list_key();
+
         let mut lines = vec![
             format!("# Edits stay: a later `switchboard init` changes only `{list}`."),
             format!("[{verb}]"),
             format!("{list} = {}", self.list()),
         ];
-        lines.extend((self.cluster != DEFAULT_CLUSTER).then(|| line("cluster", self.cluster)));
+        if self.cluster != DEFAULT_CLUSTER {
+            lines.push(line("cluster", self.cluster));
+        }
         lines.extend(match process.role {
             Role::Node => self.of_node(process),
             Role::Gateway => self.of_gateway(process),
@@ -42,14 +68,16 @@ impl Template<'_> {
             format!("# {}", self.file("tls_cert_file", "tls.pem")),
             format!("# {}", self.file("tls_key_file", "tls.key")),
         ]);
+
         lines.join("\n") + "\n"
     }
 
     fn of_node(&self, node: &Process) -> Vec<String> {
-        let state = |name: &str| format!("{}/{}", self.state_dir, node.own(name));
+        let state = |name: &str| format!("{}/{}", self.state_dir, node.instance_name(name));
         let data_dir = self
             .data_dir_of_standalone(node)
             .map_or_else(|| state("directory"), str::to_owned);
+
         let mut lines = vec![
             String::from("autopilot = true"),
             line("data_dir", &data_dir),
@@ -66,7 +94,7 @@ impl Template<'_> {
 
     fn of_gateway(&self, gateway: &Process) -> Vec<String> {
         let mut lines = vec![
-            line("id", &gateway.own(&gateway.host)),
+            line("id", &gateway.instance_name(&gateway.host)),
             line("listen_clients", &gateway.listener(gateway.clients_port())),
         ];
         lines.extend(listeners(gateway));
@@ -82,8 +110,8 @@ impl Template<'_> {
     fn data_dir_of_standalone(&self, node: &Process) -> Option<&str> {
         self.successor
             .as_ref()
-            .filter(|(successor, _)| *successor == node)
-            .map(|(_, dir)| dir.as_str())
+            .filter(|successor| successor.node == node)
+            .map(|successor| successor.data_dir.as_str())
     }
 
     fn file(&self, key: &str, name: &str) -> String {
@@ -95,10 +123,12 @@ impl Template<'_> {
     }
 
     /// Text of an existing file with the current list of nodes, and every other byte unchanged.
-    pub(super) fn updated(&self, process: &Process, text: &str) -> Result<String, String> {
-        let file = DeTable::parse(text).map_err(|error| format!("it is not TOML: {error}"))?;
-        let (verb, list) = (process.role.verb(), process.role.list_key());
+    pub(super) fn updated(&self, process: &Process, text: &str) -> Result<String, UpdateError> {
+        let file = DeTable::parse(text)?;
+        let verb = process.role.verb();
+        let list = process.role.list_key();
         let find = |key: &str| setting(file.get_ref(), verb, key);
+
         // The node would miss its entry in the list, or start without the state of its predecessor.
         let own_entry = (process.role == Role::Node).then(|| ("advertise_peer", process.peer()));
         let data_dir = self
@@ -108,12 +138,12 @@ impl Template<'_> {
             if let Some((DeValue::String(found), _)) = find(key)
                 && !found.eq_ignore_ascii_case(&wanted)
             {
-                return Err(format!(
-                    "its `{key}` is {found}, but these arguments need {wanted}"
-                ));
+                let found = found.to_string();
+                return Err(UpdateError::Conflict { key, found, wanted });
             }
         }
-        let (value, span) = find(list).ok_or_else(|| format!("it has no `{list}` in [{verb}]"))?;
+
+        let (value, span) = find(list).ok_or(UpdateError::NoList(process.role))?;
         if let DeValue::Array(items) = value
             && items
                 .iter()
@@ -122,6 +152,7 @@ impl Template<'_> {
         {
             return Ok(text.to_owned());
         }
+
         Ok(format!(
             "{}{}{}",
             &text[..span.start],
@@ -204,7 +235,7 @@ mod tests {
                 "is z:7200, but these arguments need a:7200",
             ),
         ] {
-            let refused = template.updated(&node, text).unwrap_err();
+            let refused = template.updated(&node, text).unwrap_err().to_string();
             assert!(refused.contains(why), "{refused}");
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::plan::{Change, HostFile};
 use super::processes::{Process, Role};
 use super::targets::TARGETS;
-use crate::cli::first_commands::{FirstCommands, quoted};
+use crate::cli::first_commands::{ClientAccess, FirstCommands, quoted};
 use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET};
 
 /// Folder in which the units of systemd expect configuration files.
@@ -50,6 +50,7 @@ impl Steps<'_> {
                 self.advice(),
             ]);
         }
+
         parts
             .iter()
             .map(|lines| lines.join("\n"))
@@ -108,6 +109,7 @@ impl Steps<'_> {
                 "#    If you have edited a file on its host, change the list there instead.",
             ));
         }
+
         let unpack = format!(
             "sudo mkdir -p {to} && sudo tar -xf - -C {to}",
             to = quoted(self.config_dir)
@@ -134,18 +136,16 @@ impl Steps<'_> {
     fn start(&self) -> Vec<String> {
         let has_units = self.config_dir == CONFIG_DIR;
         let mut lines = vec![String::from("# 2. Start the new processes, in any order.")];
+
         if let Some(node) = self.successor {
             lines.push(format!(
                 "#    First stop the standalone process for good. {} continues its state.",
                 node.peer()
             ));
-            lines.extend(has_units.then(|| {
-                on_host(
-                    node,
-                    SSH_WITHOUT_INPUT,
-                    "sudo systemctl disable --now switchboard",
-                )
-            }));
+            if has_units {
+                let disable = "sudo systemctl disable --now switchboard";
+                lines.push(on_host(node, SSH_WITHOUT_INPUT, disable));
+            }
         }
         if has_units && self.state_dir != STATE_DIR {
             lines.push(format!(
@@ -153,17 +153,13 @@ impl Steps<'_> {
                 self.state_dir
             ));
         }
+
         for process in self.processes.iter().filter(|process| self.is_new(process)) {
             let verb = process.role.verb();
             lines.push(if has_units {
-                on_host(
-                    process,
-                    SSH_WITHOUT_INPUT,
-                    &format!(
-                        "sudo systemctl enable --now switchboard-{verb}@{}",
-                        process.own(verb)
-                    ),
-                )
+                let unit = format!("switchboard-{verb}@{}", process.instance_name(verb));
+                let enable = format!("sudo systemctl enable --now {unit}");
+                on_host(process, SSH_WITHOUT_INPUT, &enable)
             } else {
                 let file = format!("{}/{}", self.config_dir, process.file());
                 format!(
@@ -195,28 +191,26 @@ impl Steps<'_> {
             .of_role(Role::Node)
             .map(|node| format!("http://{}", node.address(node.api_port())))
             .collect();
-        let (key, secret) = (self.dir.join(FIRST_KEY), self.dir.join(TOKEN_SECRET));
+        let key = self.dir.join(FIRST_KEY);
+        let secret = self.dir.join(TOKEN_SECRET);
         let gateway = self.of_role(Role::Gateway).next();
-        let clients = gateway.map(|gateway| {
-            (
-                format!("ws://{}/ws", gateway.address(gateway.clients_port())),
-                &*secret,
-            )
+        let clients = gateway.map(|gateway| ClientAccess {
+            url: format!("ws://{}/ws", gateway.address(gateway.clients_port())),
+            secret_file: &secret,
         });
         let is_new =
             self.successor.is_none() && self.processes.iter().all(|process| self.is_new(process));
+        let commands = FirstCommands {
+            api: apis.join(","),
+            key_file: Some(&key),
+            is_new,
+            clients,
+        };
+
         let mut lines = vec![String::from(
             "# 3. Check the cluster, its keys for services, and a token for a client.",
         )];
-        lines.extend(
-            FirstCommands {
-                api: apis.join(","),
-                key_file: Some(&key),
-                is_new,
-                clients,
-            }
-            .lines(),
-        );
+        lines.extend(commands.lines());
         lines
     }
 
@@ -227,10 +221,11 @@ impl Steps<'_> {
             format!("#    Copy it into the folder `targets` of your copy of {MONITORING_DIR},"),
             String::from("#    under a name of its own for each cluster."),
         ];
-        lines.extend(
-            (!self.has_targets)
-                .then(|| String::from("#    You have rewritten its list: update that by hand.")),
-        );
+        if !self.has_targets {
+            lines.push(String::from(
+                "#    You have rewritten its list: update that by hand.",
+            ));
+        }
         lines
     }
 

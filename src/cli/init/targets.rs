@@ -14,8 +14,9 @@ const LIST: &str = "- targets: [";
 pub(super) fn text(cluster: &str, processes: &[Process]) -> String {
     let first = processes
         .first()
-        .map(|node| node.own(&node.host))
+        .map(|node| node.instance_name(&node.host))
         .unwrap_or_default();
+
     let lines = [
         String::from(
             "# Targets for Prometheus. Edits stay: a later `switchboard init` changes only `targets`.",
@@ -35,7 +36,11 @@ pub(super) fn updated(text: &str, processes: &[Process]) -> Option<String> {
     let mut lists = text
         .lines()
         .filter(|line| line.starts_with(LIST) && line.trim_end().ends_with(']'));
-    let only = lists.next().filter(|_| lists.next().is_none())?;
+    let only = lists.next()?;
+    if lists.next().is_some() {
+        return None;
+    }
+
     Some(text.replace(only, &list(processes)))
 }
 

@@ -31,7 +31,8 @@ fn init(dir: &Path, flags: &str) -> Result<String, String> {
 fn files(dir: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for entry in dir.read_dir().unwrap().map(Result::unwrap) {
-        let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
+        let path = entry.path();
+        let name = entry.file_name().into_string().unwrap();
         if path.is_dir() {
             found.extend(
                 files(&path)

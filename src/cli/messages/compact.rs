@@ -13,14 +13,17 @@ pub(super) async fn run(api: &ApiOptions) -> Result<(), CommandError> {
         .post("/v1/message-store/compact", Bytes::new(), None, COPY_WITHIN)
         .await?;
     api.output.body(&answer.body)?;
+
     let MessageStoreCompacted {
         file_bytes_before,
         file_bytes,
     } = print::body("messages compact", &answer)?;
-    let (before, after) = (ByteSize(file_bytes_before), ByteSize(file_bytes));
+    let before = ByteSize(file_bytes_before);
+    let after = ByteSize(file_bytes);
     let sentence = format!(
         "the file of the message store had {before}, and has {after} without deleted messages"
     );
+
     if api.output.is_text() {
         print::sentence(&sentence)
     } else {

@@ -32,6 +32,7 @@ pub(super) async fn run(
     );
     let answer = ApiClient::new(api)?.get(&path).await?;
     api.output.body(&answer.body)?;
+
     let StreamList {
         streams,
         apps,
@@ -42,59 +43,42 @@ pub(super) async fn run(
             "switchboard: warning: the time was too short to look at all streams; select one app with --app",
         );
     }
-    match (api.output.is_text(), by_app) {
-        (false, _) => Ok(()),
-        (true, false) => show_streams(streams, api.output),
-        (true, true) => show_apps(apps, api.output),
+
+    if !api.output.is_text() {
+        Ok(())
+    } else if *by_app {
+        show_apps(apps, api.output)
+    } else {
+        show_streams(streams, api.output)
     }
 }
 
 fn show_streams(streams: Vec<StreamDetails>, output: OutputOptions) -> Result<(), CommandError> {
     let mut table = output.table(&["app", "user", "topic", "rule", "messages", "size"], &[]);
-    for StreamDetails {
-        app,
-        user,
-        topic,
-        rule,
-        messages,
-        bytes,
-    } in streams
-    {
-        let [user, topic, rule] = [user, topic, rule].map(or_none);
-        table.row(
-            [
-                app,
-                user,
-                topic,
-                rule,
-                messages.to_string(),
-                ByteSize(bytes).to_string(),
-            ],
-            [],
-        );
+    for stream in streams {
+        let cells = [
+            stream.app,
+            or_none(stream.user),
+            or_none(stream.topic),
+            or_none(stream.rule),
+            stream.messages.to_string(),
+            ByteSize(stream.bytes).to_string(),
+        ];
+        table.row(cells, []);
     }
     table.show()
 }
 
 fn show_apps(apps: Vec<AppStreams>, output: OutputOptions) -> Result<(), CommandError> {
     let mut table = output.table(&["app", "streams", "messages", "size"], &[]);
-    for AppStreams {
-        app,
-        streams,
-        messages,
-        bytes,
-    } in apps
-    {
-        let app = app.unwrap_or_else(|| String::from("(removed)"));
-        table.row(
-            [
-                app,
-                streams.to_string(),
-                messages.to_string(),
-                ByteSize(bytes).to_string(),
-            ],
-            [],
-        );
+    for sums in apps {
+        let cells = [
+            sums.app.unwrap_or_else(|| String::from("(removed)")),
+            sums.streams.to_string(),
+            sums.messages.to_string(),
+            ByteSize(sums.bytes).to_string(),
+        ];
+        table.row(cells, []);
     }
     table.show()
 }

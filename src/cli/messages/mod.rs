@@ -71,7 +71,9 @@ pub(super) async fn run(args: &MessagesArgs) -> Result<(), CommandError> {
 
 /// Refuses `--app` for a backup, which would pass for that of one app.
 fn refuse_app(api: &ApiOptions) -> Result<(), CommandError> {
-    let why = "a backup of messages covers all apps; leave out --app and SWITCHBOARD_APP";
-    api.app()
-        .map_or(Ok(()), |_| Err(CommandError::new(super::Exit::Usage, why)))
+    if api.app().is_some() {
+        let why = "a backup of messages covers all apps; leave out --app and SWITCHBOARD_APP";
+        return Err(CommandError::new(super::Exit::Usage, why));
+    }
+    Ok(())
 }

@@ -12,7 +12,7 @@ use clap::Args;
 use switchboard_push::message_backup::{BackupEncoder, BackupError, BackupReader};
 use switchboard_wire::http::MessagesRestored;
 
-use crate::cli::backup_file::{is_stream, stdin};
+use crate::cli::backup_file::{is_stdio, stdin};
 use crate::cli::http::ApiClient;
 use crate::cli::{ApiOptions, CommandError, Exit, paths, print};
 
@@ -38,23 +38,27 @@ pub(super) struct RestoreMessagesArgs {
 pub(super) async fn run(args: &RestoreMessagesArgs) -> Result<(), CommandError> {
     super::refuse_app(&args.api)?;
     let client = ApiClient::new(&args.api)?;
-    let name = if is_stream(&args.file) {
+
+    let name = if is_stdio(&args.file) {
         String::from("standard input")
     } else {
         args.file.display().to_string()
     };
     let unusable = |error: BackupError| CommandError::new(Exit::Failed, format!("{name}: {error}"));
     let mut reader = BackupReader::new(open(&args.file, &unusable)?).map_err(unusable)?;
-    let (mut total, mut has_ended, mut bytes) = (MessagesRestored::default(), false, 0);
+
+    let mut total = MessagesRestored::default();
+    let mut has_ended = false;
+    let mut bytes = 0;
     while !has_ended {
         let request = next_request(&mut reader, &mut has_ended)
-            .map_err(|error| partly(unusable(error), &total))?;
+            .map_err(|error| with_progress(unusable(error), &total))?;
         bytes += request.len();
-        total.add(
-            send(&client, request)
-                .await
-                .map_err(|error| partly(error, &total))?,
-        );
+        let restored = send(&client, request)
+            .await
+            .map_err(|error| with_progress(error, &total))?;
+        total.add(restored);
+
         if bytes >= REQUEST_BYTES && io::stderr().is_terminal() {
             print::progress(&format!(
                 "{} MiB{}",
@@ -63,12 +67,13 @@ pub(super) async fn run(args: &RestoreMessagesArgs) -> Result<(), CommandError> 
             ));
         }
     }
+
     if args.api.output.is_text() {
-        show(&total)
+        show(&total)?;
     } else {
-        args.api.output.value(&total)
-    }?;
-    judge(&total)
+        args.api.output.value(&total)?;
+    }
+    check_totals(&total)
 }
 
 /// Opens a backup, and verifies all of it first unless it comes through a pipe.
@@ -76,14 +81,16 @@ fn open(
     path: &Path,
     unusable: &dyn Fn(BackupError) -> CommandError,
 ) -> Result<Box<dyn Read>, CommandError> {
-    let file = match is_stream(path) {
-        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-        false => File::open(path),
+    let file = if is_stdio(path) {
+        io::stdin().as_fd().try_clone_to_owned().map(File::from)
+    } else {
+        File::open(path)
     };
+
     let is_file = |file: &File| file.metadata().is_ok_and(|found| found.is_file());
     match file {
         Ok(file) if is_file(&file) => Ok(Box::new(verified(file).map_err(unusable)?)),
-        _ if is_stream(path) => Ok(Box::new(stdin()?)),
+        _ if is_stdio(path) => Ok(Box::new(stdin()?)),
         Ok(pipe) if !path.is_dir() => Ok(Box::new(pipe)),
         other => {
             paths::check_backup(path, "messages")?;
@@ -104,7 +111,10 @@ fn next_request(
     reader: &mut BackupReader<impl Read>,
     has_ended: &mut bool,
 ) -> Result<Vec<u8>, BackupError> {
-    let (mut encoder, mut request, mut frames) = (BackupEncoder::default(), Vec::new(), 0);
+    let mut encoder = BackupEncoder::default();
+    let mut request = Vec::new();
+    let mut frames = 0;
+
     while !*has_ended && request.len() < REQUEST_BYTES && frames < REQUEST_FRAMES_MAX {
         match reader.next_frame()? {
             Some(streams) if streams.is_empty() => {}
@@ -115,6 +125,7 @@ fn next_request(
             None => *has_ended = true,
         }
     }
+
     request.extend(encoder.end());
     Ok(request)
 }
@@ -135,7 +146,7 @@ async fn send(client: &ApiClient, request: Vec<u8>) -> Result<MessagesRestored, 
 }
 
 /// Adds to an error what was done before it.
-fn partly(mut error: CommandError, total: &MessagesRestored) -> CommandError {
+fn with_progress(mut error: CommandError, total: &MessagesRestored) -> CommandError {
     if total.restored > 0 {
         let restored = total.restored;
         error.message.push_str(&format!(
@@ -160,7 +171,7 @@ fn show(total: &MessagesRestored) -> Result<(), CommandError> {
 }
 
 /// Fails if the store lacks room, or if no rule covers any message.
-fn judge(total: &MessagesRestored) -> Result<(), CommandError> {
+fn check_totals(total: &MessagesRestored) -> Result<(), CommandError> {
     let MessagesRestored {
         restored,
         present,
@@ -170,6 +181,7 @@ fn judge(total: &MessagesRestored) -> Result<(), CommandError> {
         without_room,
         ..
     } = total;
+
     if let Some(first) = &total.first_without_rule {
         let why = format!(
             "no rule covers {without_rule} messages, such as those of {first}; to restore them, create their apps and \
@@ -183,6 +195,7 @@ fn judge(total: &MessagesRestored) -> Result<(), CommandError> {
         }
         print::note(&format!("switchboard: warning: {why}"));
     }
+
     let Some(why) = &total.room_error else {
         return Ok(());
     };

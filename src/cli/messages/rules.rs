@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES};
 use switchboard_wire::http::{MessageRuleBody, MessageRuleDetails, MessageRuleList};
 
-use crate::cli::http::{ApiClient, WITHIN, encoded};
+use crate::cli::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use crate::cli::print::{self, or_none};
 use crate::cli::{ApiOptions, CommandError, times};
 use crate::config::units::{size, size_text};
@@ -87,9 +86,11 @@ struct SetRuleArgs {
 
 /// Parses an age into seconds.
 fn age_s(text: &str) -> Result<u64, String> {
-    let (age, most) = (times::duration(text)?, *RETAINED_AGE_S.end());
+    let age = times::duration(text)?;
+    let most = *RETAINED_AGE_S.end();
     let is_valid = age.subsec_nanos() == 0
         && (Duration::from_secs(1)..=Duration::from_secs(most.into())).contains(&age);
+
     if is_valid {
         Ok(age.as_secs())
     } else {
@@ -112,7 +113,8 @@ fn age_text(seconds: u32) -> String {
 }
 
 fn retained_bytes(text: &str) -> Result<u64, String> {
-    let (bytes, most) = (size(text)?, u64::from(*RETAINED_BYTES.end()));
+    let bytes = size(text)?;
+    let most = u64::from(*RETAINED_BYTES.end());
     if (1..=most).contains(&bytes) {
         Ok(bytes)
     } else {
@@ -141,30 +143,21 @@ fn show(rules: Vec<MessageRuleDetails>, api: &ApiOptions) -> Result<(), CommandE
     if !api.output.is_text() {
         return Ok(());
     }
+
     let mut table = api
         .output
         .table(&["name", "topics", "users", "count", "age", "bytes"], &[]);
     let joined = |patterns: &[String]| or_none((!patterns.is_empty()).then(|| patterns.join(" ")));
-    for MessageRuleDetails {
-        name,
-        topics,
-        users,
-        count,
-        age_s,
-        bytes,
-    } in rules
-    {
-        table.row(
-            [
-                name,
-                joined(&topics),
-                joined(&users),
-                count.to_string(),
-                age_text(age_s),
-                size_text(bytes.into()),
-            ],
-            [],
-        );
+    for rule in rules {
+        let cells = [
+            rule.name,
+            joined(&rule.topics),
+            joined(&rule.users),
+            rule.count.to_string(),
+            age_text(rule.age_s),
+            size_text(rule.bytes.into()),
+        ];
+        table.row(cells, []);
     }
     table.show()
 }
@@ -185,7 +178,9 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         bytes,
         api,
     } = args.clone();
-    let (topics, users) = ([topics, topic].concat(), [users, user].concat());
+
+    let topics = [topics, topic].concat();
+    let users = [users, user].concat();
     let body = MessageRuleBody {
         topics,
         users,
@@ -194,21 +189,27 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         bytes,
     };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
+
     let answer = ApiClient::new(&api)?
-        .send(Method::PUT, &path_of(&name), body.into(), None, WITHIN)
+        .send(
+            Method::PUT,
+            &path_of(&name),
+            body.into(),
+            None,
+            ANSWER_TIMEOUT,
+        )
         .await?;
     api.output.body(&answer.body)?;
     show(vec![print::body("messages rules set", &answer)?], &api)
 }
 
 async fn remove(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path_of(name), Bytes::new(), None, WITHIN)
-        .await?;
+    let answer = ApiClient::new(api)?.delete(&path_of(name)).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("messages rules remove", &answer));
     }
+
     // The answer of this route has no body.
     if api.output.is_text() {
         print::sentence(&format!("the rule {name} is removed"))

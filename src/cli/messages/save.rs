@@ -46,52 +46,52 @@ struct SavedMessages<'a> {
 }
 
 /// Source of a backup, its contents, and its length.
-type Saved = (String, (BackupTotals, u64));
+struct WrittenBackup {
+    from: String,
+    totals: BackupTotals,
+    bytes: u64,
+}
 
 pub(super) async fn run(args: &SaveMessagesArgs) -> Result<(), CommandError> {
     super::refuse_app(&args.api)?;
     let destination = Destination::new(&args.file, args.overwrite)?;
-    let (
+
+    let WrittenBackup {
         from,
-        (
-            BackupTotals {
-                streams, messages, ..
-            },
-            bytes,
-        ),
-    ) = match &args.data_dir {
+        totals,
+        bytes,
+    } = match &args.data_dir {
         Some(dir) => rescue(dir, destination).await?,
         None => download(args, destination).await?,
     };
+
+    let BackupTotals {
+        streams, messages, ..
+    } = totals;
     let facts = format!("{messages} messages of {streams} streams, {bytes} bytes, from {from}");
-    destination.report(
-        &facts,
-        &SavedMessages {
-            file: &args.file,
-            from,
-            streams,
-            messages,
-            bytes,
-        },
-        args.api.output,
-    )
+    let summary = SavedMessages {
+        file: &args.file,
+        from,
+        streams,
+        messages,
+        bytes,
+    };
+    destination.report(&facts, &summary, args.api.output)
 }
 
 async fn download(
     args: &SaveMessagesArgs,
     destination: Destination<'_>,
-) -> Result<Saved, CommandError> {
+) -> Result<WrittenBackup, CommandError> {
     let client = ApiClient::new(&args.api)?;
-    let path = format!(
-        "/v1/message-store/backup{}",
-        if args.stale {
-            "?consistency=cached"
-        } else {
-            ""
-        }
-    );
-    let (api, stream) = client.download(&path).await?;
+    let path = if args.stale {
+        "/v1/message-store/backup?consistency=cached"
+    } else {
+        "/v1/message-store/backup"
+    };
+    let (api, stream) = client.download(path).await?;
     let from = without_secrets(api);
+
     if !stream.status.is_success() {
         let answer = stream
             .refusal()
@@ -105,25 +105,33 @@ async fn download(
         }
         return Err(refused);
     }
+
     let verify = |backup: &mut dyn Read| {
         BackupReader::new(backup)
             .and_then(BackupReader::verify)
             .map_err(io::Error::other)
     };
-    let saved = destination.download((&from, stream), verify).await?;
-    Ok((from, saved))
+    let (totals, bytes) = destination.download(&from, stream, verify).await?;
+    Ok(WrittenBackup {
+        from,
+        totals,
+        bytes,
+    })
 }
 
-async fn rescue(dir: &Path, destination: Destination<'_>) -> Result<Saved, CommandError> {
+async fn rescue(dir: &Path, destination: Destination<'_>) -> Result<WrittenBackup, CommandError> {
     let former = offline::former_with_messages(dir);
     if offline::store_file(dir).is_none() && former.is_none() {
         paths::check_data_dir("--data-dir", dir)?;
-    } else if let Some(former) = former.filter(|_| offline::store_file(dir).is_some()) {
+    } else if let Some(former) = former
+        && offline::store_file(dir).is_some()
+    {
         let former = former.display();
         print::note(&format!(
             "switchboard: note: the messages of a former store need --data-dir {former}"
         ));
     }
+
     let rescue = MessageRescue::open(dir).await.map_err(failed)?;
     if !rescue.knows_apps {
         print::note(
@@ -131,14 +139,18 @@ async fn rescue(dir: &Path, destination: Destination<'_>) -> Result<Saved, Comma
              cluster and those restored from it; `switchboard check --data-dir` names the cause",
         );
     }
+
     let save = async |mut to| {
         rescue
             .save(&mut to)
             .map_err(failed)?
             .map_err(|error| destination.unwritable(&error))
     };
-    Ok((
-        rescue.file.display().to_string(),
-        destination.write(save).await?,
-    ))
+    let from = rescue.file.display().to_string();
+    let (totals, bytes) = destination.write(save).await?;
+    Ok(WrittenBackup {
+        from,
+        totals,
+        bytes,
+    })
 }

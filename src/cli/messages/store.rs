@@ -6,7 +6,7 @@ use switchboard_wire::http::{
     MessageStoreBody, MessageStoreDetails, MessageStoreMoved, MessageStoreReport, StoreEngine,
 };
 
-use crate::cli::completion::Name;
+use crate::cli::completion::NameKind;
 use crate::cli::http::{ApiClient, COPY_WITHIN};
 use crate::cli::{ApiOptions, CommandError, Exit, print, store_state};
 
@@ -16,7 +16,7 @@ const PATH: &str = "/v1/message-store";
 #[derive(Debug, Clone, Args)]
 pub(super) struct StoreArgs {
     /// Move the embedded store to this directory node, with its messages and positions
-    #[arg(long, value_name = "ID", add = Name::Node)]
+    #[arg(long, value_name = "ID", add = NameKind::Node)]
     node: Option<u64>,
     #[command(flatten)]
     api: ApiOptions,
@@ -34,17 +34,22 @@ pub(super) async fn run(StoreArgs { node, api }: &StoreArgs) -> Result<(), Comma
 /// Shows the store. The exit code says whether its place is known, whatever its state.
 async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> {
     let answer = client.get(PATH).await?;
-    match print::body::<MessageStoreReport>("messages store", &answer).map(store_state::with_state)
-    {
+    let report = print::body::<MessageStoreReport>("messages store", &answer);
+
+    match report.map(store_state::with_state) {
         Ok(report) if api.output.is_text() => {
             print::sentence(&sentence(&report.place))?;
             store_state::show_after("state", &report)
         }
         Ok(report) => api.output.value(&report),
         Err(error) if error.exit == Exit::NoQuorum && api.output.is_text() => {
-            store_state::show(&store_state::ask(client, answer.url()).await).and(Err(error))
+            store_state::show(&store_state::ask(client, answer.url()).await)?;
+            Err(error)
         }
-        Err(error) => api.output.body(&answer.body).and(Err(error)),
+        Err(error) => {
+            api.output.body(&answer.body)?;
+            Err(error)
+        }
     }
 }
 
@@ -70,11 +75,15 @@ async fn move_to(node: u64, client: &ApiClient, api: &ApiOptions) -> Result<(), 
         .send(Method::PUT, PATH, body.into(), None, COPY_WITHIN)
         .await?;
     api.output.body(&answer.body)?;
+
     let MessageStoreMoved { node, message, .. } = print::body("messages store", &answer)?;
     if api.output.is_text() {
         print::sentence(&format!("messages are stored on directory node {node}"))?;
-        message.iter().try_for_each(|loss| print::sentence(loss))?;
+        if let Some(loss) = &message {
+            print::sentence(loss)?;
+        }
     }
+
     store_state::warn_if_full(client, answer.url()).await;
     Ok(())
 }

@@ -1,11 +1,9 @@
 //! `switchboard messages list` and `delete`: stored messages of a user or a topic.
 
-use axum::http::Method;
-use bytes::Bytes;
 use clap::Args;
 use switchboard_wire::http::{MessagePage, MessagesDeleted, StoredMessageBody};
 
-use crate::cli::http::{ApiClient, WITHIN, encoded, query};
+use crate::cli::http::{ApiClient, encoded, query};
 use crate::cli::print::{self, or_none};
 use crate::cli::{ApiOptions, CommandError, OutputOptions};
 
@@ -25,18 +23,19 @@ pub(super) struct StreamArgs {
 }
 
 impl StreamArgs {
-    /// Name, and path of its messages.
-    fn locate(&self) -> (&str, String) {
-        let (kind, name) = match &self.user {
-            Some(user) => ("users", &**user),
-            None => (
-                "topics",
-                self.topic
-                    .as_deref()
-                    .expect("the group of the flags is required"),
-            ),
+    fn name(&self) -> &str {
+        let name = self.user.as_deref().or(self.topic.as_deref());
+        name.expect("the group of the flags is required")
+    }
+
+    /// Path of the messages in the API.
+    fn path(&self) -> String {
+        let kind = if self.user.is_some() {
+            "users"
+        } else {
+            "topics"
         };
-        (name, format!("/v1/{kind}/{}/messages", encoded(name)))
+        format!("/v1/{kind}/{}/messages", encoded(self.name()))
     }
 }
 
@@ -76,22 +75,23 @@ pub(super) async fn list(args: &ListMessagesArgs) -> Result<(), CommandError> {
     let ListMessagesArgs {
         stream, since, api, ..
     } = args;
-    let [last, limit] =
-        [args.last, args.limit].map(|number| number.map(|number| number.to_string()));
+    let last = args.last.map(|last| last.to_string());
+    let limit = args.limit.map(|limit| limit.to_string());
     let query = query(&[
         ("since", since.as_deref()),
         ("last", last.as_deref()),
         ("limit", limit.as_deref()),
     ]);
-    let answer = ApiClient::new(api)?
-        .get(&(stream.locate().1 + &query))
-        .await?;
+    let answer = ApiClient::new(api)?.get(&(stream.path() + &query)).await?;
     api.output.body(&answer.body)?;
+
     let page: MessagePage = print::body("messages list", &answer)?;
-    match (api.output.is_text(), args.last) {
-        (false, _) => Ok(()),
-        (true, Some(0)) => print::sentence(&page.position),
-        (true, _) => show(page, api.output),
+    if !api.output.is_text() {
+        Ok(())
+    } else if args.last == Some(0) {
+        print::sentence(&page.position)
+    } else {
+        show(page, api.output)
     }
 }
 
@@ -106,6 +106,7 @@ fn show(page: MessagePage, output: OutputOptions) -> Result<(), CommandError> {
         );
     }
     table.show()?;
+
     if !page.recovered {
         print::note(
             "switchboard: warning: messages are missing: they have expired, or were deleted or lost",
@@ -126,6 +127,7 @@ fn payload(message: &StoredMessageBody) -> String {
         Some(json) => json.0.get().to_owned(),
         None => format!("base64:{}", message.data_b64.as_deref().unwrap_or_default()),
     };
+
     match text.char_indices().nth(PAYLOAD_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
@@ -136,11 +138,11 @@ fn payload(message: &StoredMessageBody) -> String {
 pub(super) async fn delete(
     DeleteMessagesArgs { stream, api }: &DeleteMessagesArgs,
 ) -> Result<(), CommandError> {
-    let (name, path) = stream.locate();
-    let answer = ApiClient::new(api)?
-        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
-        .await?;
+    let name = stream.name();
+    let path = stream.path();
+    let answer = ApiClient::new(api)?.delete(&path).await?;
     api.output.body(&answer.body)?;
+
     let MessagesDeleted { deleted } = print::body("messages delete", &answer)?;
     let noun = if deleted == 1 { "message" } else { "messages" };
     if api.output.is_text() {

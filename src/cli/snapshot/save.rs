@@ -9,7 +9,7 @@ use switchboard_node::offline;
 use switchboard_runtime::net::http::{ResponseStream, without_secrets};
 use switchboard_wire::http::{Cluster, MessageStoreDetails, StoreEngine};
 
-use crate::cli::backup_file::{Destination, is_stream};
+use crate::cli::backup_file::{Destination, is_stdio};
 use crate::cli::http::{Answer, ApiClient, explain};
 use crate::cli::{ApiOptions, CommandError, Exit, print};
 
@@ -45,46 +45,44 @@ struct SavedBackup<'a> {
 }
 
 pub(super) async fn run(args: &SnapshotSaveArgs) -> Result<(), CommandError> {
-    let (destination, caller) = (
-        Destination::new(&args.file, args.overwrite)?,
-        ApiClient::new(&args.api)?,
-    );
-    let (from, stream) = open(&caller, args.stale).await?;
-    let ((revision, cluster_id), bytes) = destination
-        .download((&from, stream), offline::verify)
-        .await?;
+    let destination = Destination::new(&args.file, args.overwrite)?;
+    let client = ApiClient::new(&args.api)?;
+
+    let (from, stream) = open(&client, args.stale).await?;
+    let ((revision, cluster_id), bytes) =
+        destination.download(&from, stream, offline::verify).await?;
     if args.stale {
         print::note(&format!(
             "switchboard: warning: this is the state of {from}, which no majority has confirmed"
         ));
     }
+
     let facts = format!("{bytes} bytes, revision {revision}, cluster {cluster_id}");
-    destination.report(
-        &facts,
-        &SavedBackup {
-            file: &args.file,
-            from,
-            revision,
-            cluster_id,
-            bytes,
-        },
-        args.api.output,
-    )?;
+    let summary = SavedBackup {
+        file: &args.file,
+        from,
+        revision,
+        cluster_id,
+        bytes,
+    };
+    destination.report(&facts, &summary, args.api.output)?;
+
     // Otherwise stderr has the summary for a program.
-    if args.api.output.is_text() || !is_stream(&args.file) {
-        note_messages(&caller).await;
+    if args.api.output.is_text() || !is_stdio(&args.file) {
+        note_messages(&client).await;
     }
     Ok(())
 }
 
 /// Says that the backup lacks the stored messages, if the cluster has a store.
-async fn note_messages(caller: &ApiClient) {
-    let answer = caller
+async fn note_messages(client: &ApiClient) {
+    let answer = client
         .get("/v1/message-store?consistency=cached")
         .await
         .ok();
     let store =
         answer.and_then(|answer| print::body::<MessageStoreDetails>("snapshot save", &answer).ok());
+
     let remedy = match store.and_then(|store| store.engine) {
         Some(StoreEngine::Embedded) => "`switchboard messages save FILE` saves them",
         Some(StoreEngine::Redis) => "the backups of Redis have them",
@@ -95,20 +93,27 @@ async fn note_messages(caller: &ApiClient) {
     ));
 }
 
-/// APIs and paths at which a backup is asked for, in order.
-async fn sources(
-    caller: &ApiClient,
-    is_stale: bool,
-) -> Result<Vec<(String, String)>, CommandError> {
-    let path = |node: Option<u64>| {
+/// API and path at which a backup is asked for.
+struct BackupSource {
+    api: String,
+    path: String,
+}
+
+/// Sources of a backup, in the order of the attempts.
+async fn sources(client: &ApiClient, is_stale: bool) -> Result<Vec<BackupSource>, CommandError> {
+    let source = |api: &str, node: Option<u64>| {
         let node = node.map(|id| id.to_string());
         let query = [
             ("consistency", is_stale.then_some("cached")),
             ("directory_node", node.as_deref()),
         ];
-        format!("/v1/cluster/backup{}", crate::cli::http::query(&query))
+        BackupSource {
+            api: api.to_owned(),
+            path: format!("/v1/cluster/backup{}", crate::cli::http::query(&query)),
+        }
     };
-    let answer = caller.get("/v1/cluster").await?;
+
+    let answer = client.get("/v1/cluster").await?;
     let mut members = print::body::<Cluster>("snapshot save", &answer)
         .map_or(Vec::new(), |cluster| cluster.members);
     // Followers that answer first, then the leader, then all other nodes.
@@ -121,42 +126,38 @@ async fn sources(
         .iter()
         .map(|member| &member.api)
         .filter(|api| !api.is_empty());
+
     // The nodes' own addresses may be unreachable from here. The given ones answer or relay then.
-    let given = caller.apis();
+    let given = client.apis();
     let direct: Vec<_> = if is_stale {
         given.iter().chain(announced).collect()
     } else {
         announced.chain(given).collect()
     };
-    let relayed = given.iter().flat_map(|api| {
-        members
-            .iter()
-            .map(|member| (api.clone(), path(Some(member.id))))
-    });
-    Ok(direct
-        .into_iter()
-        .map(|api| (api.clone(), path(None)))
-        .chain(relayed)
-        .collect())
+
+    let mut sources: Vec<_> = direct.iter().map(|api| source(api, None)).collect();
+    for relay in given {
+        sources.extend(members.iter().map(|member| source(relay, Some(member.id))));
+    }
+    Ok(sources)
 }
 
 /// Opens a backup stream, and also returns the address of its node. Other nodes are tried only
 /// here, before the first byte is written.
 async fn open(
-    caller: &ApiClient,
+    client: &ApiClient,
     is_stale: bool,
 ) -> Result<(String, ResponseStream), CommandError> {
     let mut refused = None;
-    for (api, path) in sources(caller, is_stale).await? {
+    for BackupSource { api, path } in sources(client, is_stale).await? {
         let node = without_secrets(&api);
-        match caller.stream(&api, &path, TAKEN_WITHIN).await {
+        match client.stream(&api, &path, TAKEN_WITHIN).await {
             Ok(stream) if stream.status.is_success() => return Ok((node, stream)),
             Ok(stream) => {
                 let what = format!("the backup from {node}");
-                let answer = stream.refusal().await.ok();
-                refused = answer
-                    .map(|answer| CommandError::of_answer(&what, &Answer::new(&node, answer)))
-                    .or(refused);
+                if let Ok(answer) = stream.refusal().await {
+                    refused = Some(CommandError::of_answer(&what, &Answer::new(&node, answer)));
+                }
             }
             Err(error) => {
                 let why = format!(
@@ -167,6 +168,7 @@ async fn open(
             }
         }
     }
+
     let mut refused =
         refused.unwrap_or_else(|| CommandError::new(Exit::Usage, "--api: name at least one URL"));
     if refused.exit == Exit::NoQuorum && !is_stale {

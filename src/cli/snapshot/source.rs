@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use switchboard_node::offline::{self, FilesError};
 
-use crate::cli::backup_file::{is_stream, stdin};
+use crate::cli::backup_file::{is_stdio, stdin};
 use crate::cli::{CommandError, Exit, paths, print};
 
 /// Open backup.
@@ -19,14 +19,16 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn open(path: &Path) -> Result<Self, CommandError> {
-        if is_stream(path) {
+        if is_stdio(path) {
             return Ok(Self {
                 name: String::from("standard input"),
                 reader: Box::new(stdin()?),
             });
         }
+
         let file = newest_in(path)?.unwrap_or_else(|| path.to_owned());
         paths::check_backup(&file, "snapshot")?;
+
         let name = file.display().to_string();
         let opened = File::open(&file)
             .map_err(|error| CommandError::new(Exit::Failed, format!("{name}: {error}")))?;

@@ -52,14 +52,16 @@ impl CommandError {
     /// Creates the error for a refusal by the API. `what` names the attempted action.
     pub(super) fn of_answer(what: &str, answer: &Answer) -> Self {
         let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
-            return Self::of_stranger(what, answer, &format!("answered {}", answer.status));
+            return Self::of_foreign_answer(what, answer, &format!("answered {}", answer.status));
         };
+
         let exit = match error.code {
             ErrorCode::BadRequest => Exit::Usage,
             ErrorCode::NotFound | ErrorCode::Offline => Exit::NotFound,
             ErrorCode::Unavailable => Exit::NoQuorum,
             _ => Exit::Failed,
         };
+
         let advice = match error.code {
             ErrorCode::Unavailable
                 if more
@@ -81,6 +83,7 @@ impl CommandError {
             _ if error.temporary => "; try again",
             _ => "",
         };
+
         // A temporary problem concerns one process, so the message names its address.
         let at = if error.temporary {
             format!("{} says: ", answer.api())
@@ -91,7 +94,7 @@ impl CommandError {
     }
 
     /// Creates the error for an answer that is not from Switchboard.
-    pub(super) fn of_stranger(what: &str, answer: &Answer, why: &str) -> Self {
+    pub(super) fn of_foreign_answer(what: &str, answer: &Answer, why: &str) -> Self {
         let api = answer.api();
         let message = format!(
             "{what}: {api} {why}: this is no API of Switchboard; give the address of --listen-api with --api"
