@@ -13,8 +13,8 @@ use switchboard_api::telemetry::{self, LogFormat};
 use switchboard_runtime::net::http::Authorities;
 
 use crate::cli::{
-    ClientVerb, Exit, HealthArgs, ManArgs, OutputOptions, SHELL_VARIABLE, answer_shell,
-    check_health, note, print_line, print_manual,
+    ClientVerb, CommandError, Exit, HealthArgs, ManArgs, OutputOptions, SHELL_VARIABLE,
+    answer_shell, check_health, note, print_line, print_manual,
 };
 use crate::config::{
     ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames,
@@ -124,6 +124,14 @@ struct RoleArgs {
     role: Vec<OsString>,
 }
 
+/// Command with the values of the file and the environment as defaults, and the settings that come
+/// from each of the two.
+struct ConfiguredCommand {
+    command: Command,
+    of_file: FileFlags,
+    variables: Variables,
+}
+
 /// Parsed command line, with the sources of its settings.
 struct Invocation {
     command_line: CommandLine,
@@ -134,6 +142,7 @@ struct Invocation {
 /// Runs the command line of the process.
 pub async fn run(arguments: Vec<OsString>) -> ExitCode {
     let code = run_verb(arguments.clone()).await;
+
     // Docker reserves the other exit codes of a health check.
     if code != ExitCode::SUCCESS && is_health(&arguments) {
         ExitCode::FAILURE
@@ -156,10 +165,13 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
     let file = file_of(&arguments, &variable);
     if let Some(shell) = variable(OsStr::new(SHELL_VARIABLE)) {
         // Completion also works with a configuration that has mistakes.
-        let command =
-            command(file.as_ref()).map_or_else(|_| CommandLine::command(), |(command, ..)| command);
+        let command = match configured_command(file.as_ref()) {
+            Ok(configured) => configured.command,
+            Err(_) => CommandLine::command(),
+        };
         return answer_shell(&command, &shell, &arguments).await.into();
     }
+
     let Invocation {
         command_line,
         of_file,
@@ -168,24 +180,25 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
         Ok(parsed) => parsed,
         Err(refused) => return refused,
     };
+
     telemetry::init_logs(match command_line.log_format {
         LogFormatArg::Text => LogFormat::Text,
         LogFormatArg::Json => LogFormat::Json,
     });
     match command_line.authorities() {
-        Ok(authorities) => authorities.into_iter().for_each(Authorities::trust),
+        Ok(Some(authorities)) => authorities.trust(),
+        Ok(None) => {}
         Err(ConfigError(message)) => {
             note(&format!("switchboard: {}", names.rename(&message)));
             return Exit::Usage.into();
         }
     }
-    if let Some(advice) = command_line
-        .verb
-        .advice()
-        .filter(|_| !roles::is_dev_child())
+    if let Some(advice) = command_line.verb.advice()
+        && !roles::is_dev_child()
     {
         tracing::warn!("{}", names.rename(&advice));
     }
+
     let done = match command_line.verb {
         Verb::Dev(args) => roles::dev(*args).await,
         Verb::Standalone(args) => roles::standalone(*args).await,
@@ -197,14 +210,12 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
         Verb::Health(args) => return health(&args, file.as_deref()).await.into(),
         Verb::Client(verb) => return verb.run().await.into(),
     };
+
     match done {
         Ok(()) => Exit::Done.into(),
-        Err(roles::CommandError { exit, message }) => {
-            roles::CommandError {
-                exit,
-                message: names.rename(&message),
-            }
-            .report();
+        Err(CommandError { exit, message }) => {
+            let message = names.rename(&message);
+            CommandError { exit, message }.report();
             exit.into()
         }
     }
@@ -213,10 +224,13 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
 /// Checks the process that the arguments name, or else the environment or the file.
 async fn health(args: &HealthArgs, file: Option<&Path>) -> Exit {
     let own = own_apis(file, &variable);
-    check_health(args, own)
-        .await
-        .inspect_err(roles::CommandError::report)
-        .map_or(Exit::Failed, |()| Exit::Done)
+    match check_health(args, own).await {
+        Ok(()) => Exit::Done,
+        Err(error) => {
+            error.report();
+            Exit::Failed
+        }
+    }
 }
 
 impl Verb {
@@ -246,11 +260,16 @@ impl CommandLine {
 
 /// Parses the command line. On failure, the error has been printed already.
 fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation, ExitCode> {
-    let refused = |error: roles::CommandError| {
+    let refused = |error: CommandError| {
         error.report();
         ExitCode::from(error.exit)
     };
-    let (command, of_file, variables) = command(file).map_err(refused)?;
+    let ConfiguredCommand {
+        command,
+        of_file,
+        variables,
+    } = configured_command(file).map_err(refused)?;
+
     let names = SettingNames::new(&arguments, &of_file, &variables);
     let arguments = clean_arguments(&command, arguments).map_err(|error| refused(error.into()))?;
     let parsed = command
@@ -265,6 +284,7 @@ fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation,
         let _ = names.explain(error).print();
         kind
     })?;
+
     Ok(Invocation {
         command_line,
         of_file,
@@ -272,33 +292,38 @@ fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation,
     })
 }
 
-/// Command with the values of the file and the environment as defaults, and the settings that come
-/// from each of the two.
-fn command(file: Option<&PathBuf>) -> Result<(Command, FileFlags, Variables), roles::CommandError> {
+fn configured_command(file: Option<&PathBuf>) -> Result<ConfiguredCommand, CommandError> {
     let (command, of_file) = match file {
         Some(file) => apply_file(CommandLine::command(), file)
             .map_err(|error| ConfigError(error.to_string()))?,
         None => (CommandLine::command(), FileFlags::new()),
     };
+
     let (command, variables) = apply_environment(command, &variable);
-    Ok((command, of_file, variables))
+    Ok(ConfiguredCommand {
+        command,
+        of_file,
+        variables,
+    })
 }
 
 /// Prints the settings of a role, even if required ones are missing.
-fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), roles::CommandError> {
-    let (command, set, variables) = command(file)?;
-    let of_file = |table: &str| set.get(table).map_or(&[][..], Vec::as_slice);
+fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), CommandError> {
+    let ConfiguredCommand {
+        command,
+        of_file: file_flags,
+        variables,
+    } = configured_command(file)?;
+    let of_file = |table: &str| file_flags.get(table).map_or(&[][..], Vec::as_slice);
     let of_environment = |table: &str| variables.get(table).map_or(&[][..], Vec::as_slice);
-    let mut given: Vec<Vec<OsString>> = set
-        .keys()
-        .filter(|role| !role.is_empty())
-        .map(|role| vec![role.into()])
-        .collect();
+
+    let mut given = roles_in_file(&file_flags);
     if !args.role.role.is_empty() {
         given = vec![args.role.role];
     } else if given.is_empty() {
         given = vec![vec!["directory".into()], vec!["gateway".into()]];
     }
+
     let mut form = args.form.output;
     let mut tables = Vec::new();
     for role in given {
@@ -307,6 +332,7 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), roles::CommandEr
             .find_subcommand(&name)
             .filter(|_| ROLES.contains(&&*name))
             .ok_or_else(|| no_role(&name))?;
+
         let lenient = command.clone().mut_subcommand(&name, |verb| {
             ConfigFormatArgs::augment_args(verb.mut_args(|arg| arg.required(false)))
         });
@@ -314,29 +340,41 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), roles::CommandEr
             .into_iter()
             .chain(role)
             .collect();
-        let names = SettingNames::new(&arguments, &set, &variables);
+        let names = SettingNames::new(&arguments, &file_flags, &variables);
         let matches = lenient.try_get_matches_from(clean_arguments(&command, arguments)?);
         let matches = matches.map_err(|error| ConfigError(names.explain(error).to_string()))?;
         let (_, of_role) = matches.subcommand().expect("it was given");
         if of_role.value_source("output") == Some(ValueSource::CommandLine) {
             form = *of_role.get_one("output").expect("it has a default");
         }
+
         if tables.is_empty() {
             let mut of_all = print::settings(&command, &matches, of_file(""), of_environment(""));
             // A configuration file can't name another one.
             of_all.retain(|setting| setting.name != "config");
-            tables.push((String::new(), of_all));
+            tables.push(print::SettingTable {
+                role: String::new(),
+                settings: of_all,
+            });
         }
-        tables.push((
-            name.clone(),
-            print::settings(verb, of_role, of_file(&name), of_environment(&name)),
-        ));
+        let settings = print::settings(verb, of_role, of_file(&name), of_environment(&name));
+        tables.push(print::SettingTable {
+            role: name,
+            settings,
+        });
     }
+
     match form {
         ConfigFormat::Toml => print_line(print::toml_text(&tables).trim_end().as_bytes()),
         ConfigFormat::Json => print_line(print::json(&tables).to_string().as_bytes()),
         ConfigFormat::Yaml => OutputOptions::yaml().value(&print::json(&tables)),
     }
+}
+
+/// Roles that have a table in the file, each as a command line without flags.
+fn roles_in_file(of_file: &FileFlags) -> Vec<Vec<OsString>> {
+    let roles = of_file.keys().filter(|role| !role.is_empty());
+    roles.map(|role| vec![OsString::from(role)]).collect()
 }
 
 fn no_role(name: &str) -> ConfigError {
@@ -348,13 +386,9 @@ async fn check(
     args: RoleArgs,
     of_file: &FileFlags,
     file: Option<&PathBuf>,
-) -> Result<(), roles::CommandError> {
+) -> Result<(), CommandError> {
     let given: Vec<Vec<OsString>> = if args.role.is_empty() {
-        of_file
-            .keys()
-            .filter(|role| !role.is_empty())
-            .map(|role| vec![OsString::from(role)])
-            .collect()
+        roles_in_file(of_file)
     } else {
         vec![args.role]
     };
@@ -364,7 +398,9 @@ async fn check(
         ))
         .into());
     }
-    let (mut leases, mut elections) = (Vec::new(), Vec::new());
+
+    let mut leases = Vec::new();
+    let mut elections = Vec::new();
     for role in given {
         let name = role[0].to_string_lossy().into_owned();
         let arguments = [OsString::from("switchboard")]
@@ -377,15 +413,15 @@ async fn check(
             ..
         } = parse(arguments, file)
             .map_err(|_| ConfigError(format!("[{name}] can't be used; see above")))?;
+
         let named = |ConfigError(message)| ConfigError(names.rename(&message));
         command_line.authorities().map_err(named)?;
-        if let Some(advice) = command_line
-            .verb
-            .advice()
-            .filter(|_| !roles::is_dev_child())
+        if let Some(advice) = command_line.verb.advice()
+            && !roles::is_dev_child()
         {
             eprintln!("{name}: {}", names.rename(&advice));
         }
+
         let shortages = match command_line.verb {
             Verb::Dev(args) => roles::shortages_of_dev(args.gateways().await.map_err(named)?),
             Verb::Standalone(args) => {
@@ -404,11 +440,13 @@ async fn check(
             }
             _ => return Err(no_role(&name).into()),
         };
-        for fewer in shortages {
-            note(&format!("{name}: {fewer}"));
+
+        for shortage in shortages {
+            note(&format!("{name}: {shortage}"));
         }
         print_line(format!("{name}: ok").as_bytes())?;
     }
+
     check_together(&leases, &elections)?;
     Ok(())
 }
@@ -494,10 +532,8 @@ mod tests {
             .clone()
             .try_get_matches_from(arguments)
             .map_err(|error| names.explain(error).to_string())?;
-        let (verb, of_verb) = (
-            command.find_subcommand("gateway").unwrap(),
-            matches.subcommand().unwrap().1,
-        );
+        let verb = command.find_subcommand("gateway").unwrap();
+        let of_verb = matches.subcommand().unwrap().1;
         Ok(print::settings(
             verb,
             of_verb,
@@ -508,7 +544,8 @@ mod tests {
 
     /// Words of a line of a shell, with single or double quotes around some.
     fn words(line: &str) -> Vec<String> {
-        let (mut words, mut quote) = (vec![String::new()], None);
+        let mut words = vec![String::new()];
+        let mut quote = None;
         for c in line.chars() {
             match (c, quote) {
                 (c, Some(open)) if c == open => quote = None,
@@ -547,9 +584,9 @@ mod tests {
                 );
                 *checked += 1;
             }
-            command
-                .get_subcommands()
-                .for_each(|verb| check(verb, checked));
+            for verb in command.get_subcommands() {
+                check(verb, checked);
+            }
         }
         let mut checked = 0;
         check(&CommandLine::command(), &mut checked);

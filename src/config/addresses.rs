@@ -34,20 +34,22 @@ impl Protocol {
 }
 
 /// Normalises the addresses of a directory node to `host:port`.
-pub(super) fn of_directory(args: &mut DirectoryArgs) -> Result<(), ConfigError> {
+pub(super) fn normalise_directory(args: &mut DirectoryArgs) -> Result<(), ConfigError> {
     clean("listen-api", &mut args.listen_api, Protocol::Http)?;
     clean("listen-peer", &mut args.listen_peer, Protocol::Peer)?;
+
     args.nodes.retain(|address| !address.trim().is_empty());
     for address in &mut args.nodes {
         *address = peer(address)
             .map_err(|why| refused("nodes", address, &why))?
             .to_ascii_lowercase();
     }
-    of_advertised(&mut args.advertise_peer, &mut args.advertise_api)
+
+    normalise_advertised(&mut args.advertise_peer, &mut args.advertise_api)
 }
 
 /// Normalises the addresses of a gateway to `host:port`, and its URL to that of a WebSocket.
-pub(super) fn of_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
+pub(super) fn normalise_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
     args.directory.retain(|address| !address.trim().is_empty());
     for address in &mut args.directory {
         clean("directory", address, Protocol::Peer)?;
@@ -59,6 +61,7 @@ pub(super) fn of_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
             ));
         }
     }
+
     clean(
         "listen-clients",
         &mut args.listen_clients,
@@ -69,15 +72,16 @@ pub(super) fn of_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
     }
     clean("listen-api", &mut args.listen_api, Protocol::Http)?;
     clean("listen-peer", &mut args.listen_peer, Protocol::Peer)?;
+
     if let Some(url) = &mut args.advertise_url {
         *url = web_socket_url(url).map_err(|why| refused("advertise-url", url, &why))?;
     }
-    of_advertised(&mut args.advertise_peer, &mut args.advertise_api)
+    normalise_advertised(&mut args.advertise_peer, &mut args.advertise_api)
 }
 
 /// Checks announced addresses. The cluster records them, so a node with an unreachable address
 /// would be excluded permanently.
-fn of_advertised(
+fn normalise_advertised(
     peer_address: &mut Option<String>,
     api: &mut Option<String>,
 ) -> Result<(), ConfigError> {
@@ -95,13 +99,13 @@ fn of_advertised(
 fn api_address(text: &str) -> Result<String, String> {
     let text = trimmed(text);
     let Some((scheme, rest)) = split_scheme(text) else {
-        return check_reachable(text)
-            .map(|()| text.to_owned())
-            .map_err(|why| match text.contains(':') {
-                false if !text.is_empty() => format!("{why}, or http://{text} for port 80"),
-                _ => why,
-            });
+        return match check_reachable(text) {
+            Ok(()) => Ok(text.to_owned()),
+            Err(why) if text.is_empty() || text.contains(':') => Err(why),
+            Err(why) => Err(format!("{why}, or http://{text} for port 80")),
+        };
     };
+
     let port = match &*scheme {
         "http" => 80,
         "https" => 443,
@@ -110,6 +114,7 @@ fn api_address(text: &str) -> Result<String, String> {
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let with_port = with_port(authority, port);
     check_reachable(&with_port)?;
+
     Ok(if scheme == "https" {
         format!("https://{rest}")
     } else {
@@ -129,7 +134,8 @@ fn refused(setting: &str, value: &str, why: &str) -> ConfigError {
 /// Normalises the peer address by which others reach a directory node to `host:port`.
 pub(super) fn peer(text: &str) -> Result<String, String> {
     let address = host_and_port(text, Protocol::Peer)?;
-    check_reachable(&address).map(|()| address)
+    check_reachable(&address)?;
+    Ok(address)
 }
 
 fn host_and_port(text: &str, protocol: Protocol) -> Result<String, String> {
@@ -147,7 +153,9 @@ fn host_and_port(text: &str, protocol: Protocol) -> Result<String, String> {
             return Err(format!("{scheme}:// is not spoken there; give {address}"));
         }
     };
-    split_address(address).map(|_| address.to_owned())
+
+    split_address(address)?;
+    Ok(address.to_owned())
 }
 
 /// Normalises the URL that is announced to clients.
@@ -165,8 +173,10 @@ fn web_socket_url(text: &str) -> Result<String, String> {
             ));
         }
     };
+
     let url = format!("{scheme}://{rest}");
-    check_reachable_url(&url).map(|()| url)
+    check_reachable_url(&url)?;
+    Ok(url)
 }
 
 /// Splits a URL into its scheme, in lower case, and the rest.
@@ -249,8 +259,9 @@ mod tests {
     #[test]
     fn the_address_of_an_api_may_be_that_of_a_load_balancer() {
         let read = |peer: Option<&str>, api: Option<&str>| {
-            let (mut peer, mut api) = (peer.map(str::to_owned), api.map(str::to_owned));
-            of_advertised(&mut peer, &mut api)
+            let mut peer = peer.map(str::to_owned);
+            let mut api = api.map(str::to_owned);
+            normalise_advertised(&mut peer, &mut api)
                 .map(|()| peer.or(api).unwrap())
                 .map_err(|refused| refused.0)
         };

@@ -17,6 +17,7 @@ pub(super) fn read(path: Option<&Path>) -> Result<ConfiguredApps, ConfigError> {
     let Some(path) = path else {
         return Ok(ConfiguredApps::None);
     };
+
     let text = read_text(path).map_err(|error| ConfigError(format!("--apps-file: {error}")))?;
     let read_ms = clock::wall_ms();
     let apps = parse(&text, read_ms)
@@ -29,12 +30,14 @@ fn parse(text: &str, read_ms: u64) -> Result<Apps, String> {
     if entries.len() > APPS_MAX {
         return Err(format!("{} apps; at most {APPS_MAX}", entries.len()));
     }
+
     let mut apps = Apps::default();
     for (number, entry) in (1..).zip(entries) {
         let Value::Object(fields) = entry else {
             return Err(format!("entry {number} is no table of fields"));
         };
         let app = fixed_app(fields, read_ms).map_err(|why| format!("entry {number}: {why}"))?;
+
         if apps.get(&app.id).is_some() {
             return Err(format!(
                 "entry {number}: an earlier entry has the id {}",
@@ -47,6 +50,7 @@ fn parse(text: &str, read_ms: u64) -> Result<Apps, String> {
                 other.id
             ));
         }
+
         apps.change(AppChange::Put(app.into()));
     }
     Ok(apps)
@@ -55,14 +59,12 @@ fn parse(text: &str, read_ms: u64) -> Result<Apps, String> {
 /// Parses JSON or TOML, whatever the name of the file.
 fn document(text: &str) -> Result<Value, String> {
     let start = text.trim_start();
-    if start
-        .strip_prefix('[')
-        .unwrap_or(start)
-        .trim_start()
-        .starts_with(['{', ']'])
-    {
+    // A bracket alone also begins a table of TOML.
+    let first_item = start.strip_prefix('[').unwrap_or(start).trim_start();
+    if first_item.starts_with(['{', ']']) {
         return serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"));
     }
+
     toml::from_str(text).map_err(|error| {
         let before = text.bytes().take(error.span().map_or(0, |span| span.start));
         format!(
@@ -83,6 +85,7 @@ fn entries(document: Value) -> Result<Vec<Value>, String> {
             "this is a file of soketi; docs/migrate/pusher.md has the names of its fields here",
         ));
     }
+
     let list = match document {
         Value::Object(mut tables) if tables.len() == 1 => tables.remove("apps"),
         other => Some(other),

@@ -17,9 +17,8 @@ pub fn clean_arguments(
     arguments: Vec<OsString>,
 ) -> Result<Vec<OsString>, ConfigError> {
     let role = arguments
-        .get(1..)
-        .into_iter()
-        .flatten()
+        .iter()
+        .skip(1)
         .find_map(|word| command.find_subcommand(word));
     let Some(role) = role.filter(|role| ROLES.contains(&role.get_name())) else {
         return Ok(arguments);
@@ -28,18 +27,21 @@ pub fn clean_arguments(
         role.get_arguments()
             .find(|arg| arg.get_long() == Some(flag))
     };
+
     let mut clean = Vec::with_capacity(arguments.len());
     let mut rest = arguments.into_iter();
     while let Some(argument) = rest.next() {
         let flag = argument.to_str().and_then(|text| text.strip_prefix("--"));
-        let (flag, value) = flag.map_or(("", None), |flag| {
-            flag.split_once('=')
-                .map_or((flag, None), |(f, v)| (f, Some(v)))
-        });
+        let flag = flag.unwrap_or_default();
+        let (flag, value) = match flag.split_once('=') {
+            Some((flag, value)) => (flag, Some(value)),
+            None => (flag, None),
+        };
         let Some(arg) = known(flag).filter(|arg| !is_switch(arg)) else {
             clean.push(argument);
             continue;
         };
+
         let value = match value {
             Some(value) => OsString::from(value),
             None => match rest.next() {
@@ -57,6 +59,7 @@ pub fn clean_arguments(
                 }
             },
         };
+
         let value = value
             .to_str()
             .map_or_else(|| value.clone(), |text| cleaned(arg, text).into());
@@ -66,6 +69,7 @@ pub fn clean_arguments(
                 placeholder(arg)
             )));
         }
+
         // As one word, a value may begin with a dash.
         let mut word = OsString::from(format!("--{flag}="));
         word.push(value);
@@ -82,14 +86,15 @@ pub(crate) fn is_flag_after(command: &Command, is_secret: bool, word: &OsStr) ->
     let Some(flag) = word.strip_prefix("--") else {
         return word == "-h";
     };
+
     let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
     let is_name = name.starts_with(|c: char| c.is_ascii_lowercase())
         && name
             .chars()
             .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
-    name == "help"
-        || has_flag(command, name)
-        || is_secret && is_name && value.contains(|c| c != '=')
+
+    let is_misspelt_flag = is_name && value.contains(|c| c != '=');
+    name == "help" || has_flag(command, name) || (is_secret && is_misspelt_flag)
 }
 
 /// Whether a command or one of its verbs has this flag.

@@ -8,7 +8,7 @@ use clap::Args;
 use switchboard_node::BackupSchedule;
 
 use super::ConfigError;
-use super::limits::{number, within};
+use super::limits::{check_range, number};
 use super::units::{duration, time_text};
 
 /// Heading of these settings in `--help`.
@@ -42,11 +42,13 @@ impl BackupArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub fn schedule(&self, data_dir: &Path) -> Result<Option<BackupSchedule>, ConfigError> {
-        let (every, keep) = (self.backup_every, self.backup_keep);
-        within("backup-every", every, EVERY_RANGE, time_text)?;
-        within("backup-keep", keep, KEEP_RANGE, number)?;
+        let every = self.backup_every;
+        let keep = self.backup_keep;
+        check_range("backup-every", every, EVERY_RANGE, time_text)?;
+        check_range("backup-keep", keep, KEEP_RANGE, number)?;
+
         let Some(dir) = self.backup_dir.clone() else {
-            if (every, keep) == (BackupSchedule::EVERY, BackupSchedule::KEEP) {
+            if every == BackupSchedule::EVERY && keep == BackupSchedule::KEEP {
                 return Ok(None);
             }
             return Err(ConfigError(String::from(
@@ -60,6 +62,7 @@ impl BackupArgs {
                 dir.display()
             )));
         }
+
         Ok(Some(BackupSchedule { dir, every, keep }))
     }
 }

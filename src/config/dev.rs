@@ -144,14 +144,18 @@ impl DevArgs {
     /// The first invalid setting, with the reason.
     pub async fn gateways(&self) -> Result<Settings, ConfigError> {
         self.check()?;
-        let (tokens, origins) = (self.tokens.settings().await?, self.tokens.origins()?);
+
+        let tokens = self.tokens.settings().await?;
+        let origins = self.tokens.origins()?;
         let upstream = self.upstream.settings(tokens.is_some())?;
+
         let (mut clients, peers) = self.client_limits.limits(&self.service_limits)?;
-        self.pings.put(&mut clients)?;
-        self.resume.put(&mut clients)?;
+        self.pings.apply_to(&mut clients)?;
+        self.resume.apply_to(&mut clients)?;
         // All gateways end together, and clients on loopback connect fast.
-        (clients.reconnect_jitter, clients.drain_grace) =
-            (Duration::ZERO, Duration::from_millis(500));
+        clients.reconnect_jitter = Duration::ZERO;
+        clients.drain_grace = Duration::from_millis(500);
+
         Ok(Settings {
             lease: self.lease,
             policy: self.policy.policy(),
@@ -192,6 +196,7 @@ impl DevArgs {
             );
         }
         self.store_size.size_max()?;
+
         let (_, election_max) = node::Settings::default().election;
         lease::check(self.lease, election_max).map_err(|why| ConfigError(format!("--lease: {why}")))
     }

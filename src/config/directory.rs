@@ -17,7 +17,7 @@ use switchboard_runtime::secrets::SECRET_CHARS_MIN;
 
 use super::backups::BackupArgs;
 use super::goim_nodes::GoimNodesArgs;
-use super::limits::{HEADING, ServiceLimitArgs, number, within};
+use super::limits::{HEADING, ServiceLimitArgs, check_range, number};
 use super::message_store::{MessageStoreArgs, StoreSizeArgs};
 use super::origins::CorsArgs;
 use super::security::SecurityArgs;
@@ -183,31 +183,34 @@ pub struct DirectoryArgs {
 /// Shorter intervals cost processor time without detecting failures sooner.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(5);
 
-/// Heartbeats that must fit into the shortest and into the longest silence before an election.
-const HEARTBEATS_PER_ELECTION: (u32, u32) = (2, 4);
+/// Heartbeats that must fit into the shortest silence before an election.
+const HEARTBEATS_IN_SHORTEST: u32 = 2;
+
+/// Heartbeats that must fit into the longest silence before an election.
+const HEARTBEATS_IN_LONGEST: u32 = 4;
 
 /// Refuses incompatible timers, and names the one to change.
 fn check_timers(
     heartbeat: Duration,
     (shortest, longest): (Duration, Duration),
 ) -> Result<(), ConfigError> {
-    let needed = (
-        heartbeat * HEARTBEATS_PER_ELECTION.0,
-        heartbeat * HEARTBEATS_PER_ELECTION.1,
-    );
     if heartbeat < HEARTBEAT_MIN {
         return Err(ConfigError(format!(
             "--heartbeat is at least {HEARTBEAT_MIN:?}, not {heartbeat:?}"
         )));
     }
-    if shortest < needed.0 || longest < needed.1 {
+
+    let shortest_min = heartbeat * HEARTBEATS_IN_SHORTEST;
+    let longest_min = heartbeat * HEARTBEATS_IN_LONGEST;
+    if shortest < shortest_min || longest < longest_min {
         return Err(ConfigError(format!(
             "--election {shortest:?}-{longest:?} is too short for a --heartbeat of {heartbeat:?}: a single late heartbeat must \
              not cause an election. Raise --election so that it begins at {:?} or later and ends at {:?} or later, or \
              lower --heartbeat",
-            needed.0, needed.1
+            shortest_min, longest_min
         )));
     }
+
     lease::check_election(longest).map_err(|why| {
         ConfigError(format!(
             "--election can't work with --lease of gateways: {why}"
@@ -219,18 +222,15 @@ impl DirectoryArgs {
     /// Founding members by number; empty if this node joins a group.
     fn founders(&self, own: u64) -> Result<BTreeMap<u64, String>, ConfigError> {
         let refuse = |why: String| Err(ConfigError(why));
-        if [!self.nodes.is_empty(), !self.peers.is_empty(), self.join]
-            .into_iter()
-            .filter(|given| *given)
-            .count()
-            != 1
-        {
+        let ways_to_start = [!self.nodes.is_empty(), !self.peers.is_empty(), self.join];
+        if ways_to_start.into_iter().filter(|given| *given).count() != 1 {
             return refuse(String::from(
                 "give either --peers, the founding members with this one among them, such as \
                  1=10.0.0.1:7200,2=10.0.0.2:7200,3=10.0.0.3:7200, or --join, to be added to a group, or --nodes, the \
                  addresses of all nodes without numbers",
             ));
         }
+
         let peers: BTreeMap<u64, String> = self.peers.iter().cloned().collect();
         if peers.len() != self.peers.len() {
             let ids: Vec<String> = self.peers.iter().map(|(id, _)| id.to_string()).collect();
@@ -252,6 +252,7 @@ impl DirectoryArgs {
                 "--peers does not name this node ({own}); it is the same list on every founding member"
             ));
         }
+
         Ok(peers)
     }
 
@@ -260,11 +261,12 @@ impl DirectoryArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub async fn settings(mut self) -> Result<Settings, ConfigError> {
-        super::addresses::of_directory(&mut self)?;
+        super::addresses::normalise_directory(&mut self)?;
         let refuse = |why: String| Err(ConfigError(why));
         let id = super::node_list::id(&self)?;
         let peers = self.founders(id)?;
         super::node_list::choose_addresses(&mut self, &super::node_list::host_name())?;
+
         if self.snapshot_every < 100 {
             return refuse(format!(
                 "--snapshot-every is at least 100, not {}: more often, the node would do little else",
@@ -280,18 +282,20 @@ impl DirectoryArgs {
                 size_text(self.retain_bytes)
             ));
         }
-        within("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
+        check_range("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
+
         let security = self.security.load(PeerName::node(id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         api.goim = self.goim.nodes()?;
-        within("audit-keep", self.audit_keep, AUDIT_KEEP_RANGE, time_text)?;
+        check_range("audit-keep", self.audit_keep, AUDIT_KEEP_RANGE, time_text)?;
         let first_key = self.first_key_file.as_deref().map(first_key).transpose()?;
-        within(
+        check_range(
             "webhook-dead-after",
             self.webhook_dead_after,
             WEBHOOK_DEAD_AFTER_RANGE,
             time_text,
         )?;
+
         let listeners = [
             ("listen-api", &*self.listen_api),
             ("listen-peer", &*self.listen_peer),
@@ -299,10 +303,9 @@ impl DirectoryArgs {
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
         // `--peers` contains the announced address of a founding member.
         let has_peer = self.advertise_peer.is_some() || peers.contains_key(&id);
-        check_advertised([
-            ("peer", has_peer, &self.listen_peer),
-            ("api", self.advertise_api.is_some(), &self.listen_api),
-        ])?;
+        check_advertised("peer", has_peer, &self.listen_peer)?;
+        check_advertised("api", self.advertise_api.is_some(), &self.listen_api)?;
+
         Ok(Settings {
             id,
             backups: self.backups.schedule(&self.data_dir)?,
@@ -343,6 +346,7 @@ fn first_key(path: &Path) -> Result<ApiKey, ConfigError> {
     let refused = |why: &dyn Display| ConfigError(format!("--first-key-file: {why}"));
     let text = read_secret(path).map_err(|error| refused(&error))?;
     let text = text.trim();
+
     if text.chars().count() < SECRET_CHARS_MIN || text.contains(char::is_whitespace) {
         let advice = "`openssl rand -hex 32` prints one";
         return Err(refused(&format_args!(
@@ -350,6 +354,7 @@ fn first_key(path: &Path) -> Result<ApiKey, ConfigError> {
             path.display()
         )));
     }
+
     Ok(ApiKey::unlimited(
         FIRST_KEY,
         KeyHash::of(text),

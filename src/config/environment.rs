@@ -42,6 +42,7 @@ pub fn apply_environment(command: Command, environment: Environment) -> (Command
         environment,
         variables.entry(String::new()).or_default(),
     );
+
     let verbs: Vec<String> = command
         .get_subcommands()
         .map(|verb| verb.get_name().to_owned())
@@ -50,6 +51,7 @@ pub fn apply_environment(command: Command, environment: Environment) -> (Command
         let of_verb = variables.entry(name.clone()).or_default();
         command = command.mut_subcommand(name, |verb| apply_below(verb, environment, of_verb));
     }
+
     (command, variables)
 }
 
@@ -67,10 +69,10 @@ fn apply_below(verb: Command, environment: Environment, variables: &mut Vec<Vari
 
 fn apply(command: Command, environment: Environment, variables: &mut Vec<Variable>) -> Command {
     command.mut_args(|arg| {
-        let (Some(flag), Some(name)) = (
-            arg.get_long().map(str::to_owned),
-            arg.get_env().map(OsStr::to_owned),
-        ) else {
+        let Some(flag) = arg.get_long().map(str::to_owned) else {
+            return arg;
+        };
+        let Some(name) = arg.get_env().map(OsStr::to_owned) else {
             return arg;
         };
         let arg = if is_switch(&arg) {
@@ -78,6 +80,7 @@ fn apply(command: Command, environment: Environment, variables: &mut Vec<Variabl
         } else {
             arg
         };
+
         let given = environment(&name);
         let meant = given.as_ref().map(|given| {
             given
@@ -90,6 +93,7 @@ fn apply(command: Command, environment: Environment, variables: &mut Vec<Variabl
             name: name.to_string_lossy().into_owned(),
             is_set,
         });
+
         let arg = match meant {
             None => arg,
             // clap reads a clean value itself and shows it in `--help`.
@@ -102,6 +106,7 @@ fn apply(command: Command, environment: Environment, variables: &mut Vec<Variabl
                 .required(false),
             Some(_) => arg.env(Resettable::Reset),
         };
+
         let is_shown = arg
             .get_default_values()
             .iter()
@@ -135,6 +140,7 @@ fn with_value(arg: Arg) -> Arg {
         .get_default_values()
         .first()
         .is_some_and(|value| value == "true");
+
     arg.action(ArgAction::Set)
         .num_args(0..=1)
         .require_equals(true)

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command};
@@ -11,7 +10,7 @@ use switchboard_runtime::net::{TextFileError, read_text};
 use toml::{Table, Value};
 
 use super::environment::Environment;
-use super::raw::{bare, cleaned, is_switch, switch};
+use super::raw::{cleaned, is_switch, switch, unquoted};
 
 /// Reason why a configuration file is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -52,9 +51,10 @@ pub fn file_of(arguments: &[OsString], environment: Environment) -> Option<PathB
             found = Some(path.into());
         }
     }
+
     let path = found.map(|path| {
         path.to_str()
-            .map_or_else(|| path.clone(), |text| bare(text).into())
+            .map_or_else(|| path.clone(), |text| unquoted(text).into())
     });
     path.filter(|path| !path.is_empty()).map(PathBuf::from)
 }
@@ -88,6 +88,7 @@ pub(super) fn apply_text(
         path: path.to_owned(),
         why,
     };
+
     let mut set = FileFlags::new();
     for (name, value) in &file {
         match value {
@@ -96,7 +97,7 @@ pub(super) fn apply_text(
                 command = command.mut_subcommand(name, |verb| with_defaults(verb, &defaults));
                 set.insert(
                     name.clone(),
-                    defaults.into_iter().map(|(flag, _)| flag).collect(),
+                    defaults.into_iter().map(|default| default.flag).collect(),
                 );
             }
             Value::Table(settings) if name == CLIENT => {
@@ -108,6 +109,7 @@ pub(super) fn apply_text(
                 let is_client =
                     |verb: &&String| !ROLES.contains(&verb.as_str()) && *verb != "health";
                 let verbs: Vec<&String> = verbs.iter().filter(is_client).collect();
+
                 let defaults = defaults(&command, &verbs, settings).map_err(wrong)?;
                 for verb in verbs {
                     command = command.mut_subcommand(verb, |verb| with_defaults(verb, &defaults));
@@ -125,10 +127,11 @@ pub(super) fn apply_text(
                 command = with_defaults(command, &defaults);
                 set.entry(String::new())
                     .or_default()
-                    .extend(defaults.into_iter().map(|(flag, _)| flag));
+                    .extend(defaults.into_iter().map(|default| default.flag));
             }
         }
     }
+
     Ok((command, set))
 }
 
@@ -138,59 +141,68 @@ pub const ROLES: [&str; 4] = ["directory", "gateway", "standalone", "dev"];
 /// Table for all verbs that are clients of a running cluster.
 const CLIENT: &str = "client";
 
-/// Flags that a table sets, as `(flag, value)`. Each flag must exist for one of the verbs, or for
-/// every verb if `verbs` is empty.
+/// Value from the file, as the default of a flag.
+struct FlagDefault {
+    flag: String,
+    value: String,
+}
+
+/// Flags that a table sets. Each flag must exist for one of the verbs, or for every verb if `verbs`
+/// is empty.
 fn defaults(
     command: &Command,
     verbs: &[&String],
     settings: &Table,
-) -> Result<Vec<(String, String)>, String> {
+) -> Result<Vec<FlagDefault>, String> {
     let mut defaults = Vec::new();
     for (key, value) in settings {
         let flag = key.replace('_', "-");
         let known = if verbs.is_empty() {
-            find(command, &flag, false)
+            own_flag(command, &flag)
         } else {
             verbs
                 .iter()
                 .filter_map(|verb| command.find_subcommand(verb))
-                .find_map(|verb| find(verb, &flag, true))
+                .find_map(|verb| flag_at_any_depth(verb, &flag))
         };
         let Some(arg) = known else {
             return Err(format!(
                 "it has a key `{key}`, but there is no flag --{flag} where it stands"
             ));
         };
+
         let text = text_of(arg, value)
             .ok_or_else(|| format!("{key} can't be {value}; {}", expected(arg)))?;
         // Templates produce empty keys for missing values.
         if !cleaned(arg, &text).is_empty() {
-            defaults.push((flag, text));
+            defaults.push(FlagDefault { flag, value: text });
         }
     }
     Ok(defaults)
 }
 
-/// Finds the flag of a verb or, if `below`, of one of its subcommands.
-fn find<'a>(verb: &'a Command, flag: &str, below: bool) -> Option<&'a Arg> {
-    let own = verb
-        .get_arguments()
-        .find(|arg| arg.get_long() == Some(flag));
-    own.or_else(|| {
+fn own_flag<'a>(verb: &'a Command, flag: &str) -> Option<&'a Arg> {
+    verb.get_arguments()
+        .find(|arg| arg.get_long() == Some(flag))
+}
+
+/// Flag of a verb, or of one of its subcommands.
+fn flag_at_any_depth<'a>(verb: &'a Command, flag: &str) -> Option<&'a Arg> {
+    own_flag(verb, flag).or_else(|| {
         verb.get_subcommands()
-            .filter(|_| below)
-            .find_map(|verb| find(verb, flag, true))
+            .find_map(|verb| flag_at_any_depth(verb, flag))
     })
 }
 
 /// Changes the defaults of a verb and its subcommands, for all flags that they have.
-fn with_defaults(mut verb: Command, defaults: &[(String, String)]) -> Command {
-    for (flag, value) in defaults {
-        let id = find(&verb, flag, false).map(|arg| arg.get_id().clone());
+fn with_defaults(mut verb: Command, defaults: &[FlagDefault]) -> Command {
+    for FlagDefault { flag, value } in defaults {
+        let id = own_flag(&verb, flag).map(|arg| arg.get_id().clone());
         if let Some(id) = id {
             verb = verb.mut_arg(id, |arg| arg.default_value(value.clone()).required(false));
         }
     }
+
     let below: Vec<String> = verb
         .get_subcommands()
         .map(|verb| verb.get_name().to_owned())
@@ -203,10 +215,12 @@ fn with_defaults(mut verb: Command, defaults: &[(String, String)]) -> Command {
 
 /// Valid values of a key, for an error.
 fn expected(arg: &Arg) -> &'static str {
-    match (is_switch(arg), arg.get_value_delimiter().is_some()) {
-        (true, _) => "it is true or false",
-        (_, true) => "it is a list of texts, such as [\"a\", \"b\"]",
-        _ => "it is a text or a whole number",
+    if is_switch(arg) {
+        "it is true or false"
+    } else if arg.get_value_delimiter().is_some() {
+        "it is a list of texts, such as [\"a\", \"b\"]"
+    } else {
+        "it is a text or a whole number"
     }
 }
 
@@ -228,14 +242,11 @@ fn text_of(arg: &Arg, value: &Value) -> Option<String> {
             .collect::<Option<Vec<_>>>()
             .map(|items| items.join(",")),
         Value::Table(members) => {
-            members
-                .iter()
-                .try_fold(String::new(), |mut text, (id, address)| {
-                    let comma = if text.is_empty() { "" } else { "," };
-                    write!(text, "{comma}{id}={}", address.as_str()?)
-                        .ok()
-                        .map(|()| text)
-                })
+            let mut items = Vec::new();
+            for (id, address) in members {
+                items.push(format!("{id}={}", address.as_str()?));
+            }
+            Some(items.join(","))
         }
         _ => None,
     }

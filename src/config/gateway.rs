@@ -182,44 +182,49 @@ impl GatewayArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub async fn settings(mut self) -> Result<Settings, ConfigError> {
-        addresses::of_gateway(&mut self)?;
+        addresses::normalise_gateway(&mut self)?;
         if self.proxy_protocol && self.trusted_proxies.is_empty() {
             return Err(ConfigError(String::from(
                 "--proxy-protocol needs --trusted-proxies, such as 10.0.0.0/8: only their headers are accepted",
             )));
         }
+
         let security = self
             .security
             .load(PeerName::gateway(&self.id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         let (mut clients, peers) = self.client_limits.limits(&self.service_limits)?;
-        self.pings.put(&mut clients)?;
-        self.resume.put(&mut clients)?;
+        self.pings.apply_to(&mut clients)?;
+        self.resume.apply_to(&mut clients)?;
+
         let tokens = self.tokens.settings().await?;
         let upstream = self.upstream.settings(tokens.is_some())?;
         let is_anybody_let_in =
             !self.pusher_only && tokens.is_none() && upstream.connect_url.is_none();
+
         let listeners = [
             ("listen-api", &*self.listen_api),
             ("listen-peer", &*self.listen_peer),
         ];
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
         let accepts_clients = self.insecure || self.anonymous_clients || !is_anybody_let_in;
+
         let goim = self.goim.settings(&self.client_path)?;
         if let Some(goim) = &goim {
-            (api.goim.heartbeat, api.goim.heartbeat_max) = (goim.heartbeat, goim.heartbeat_max);
+            api.goim.heartbeat = goim.heartbeat;
+            api.goim.heartbeat_max = goim.heartbeat_max;
         }
         api.goim.tcp_port = self.advertise_goim.unwrap_or_else(|| self.goim.port());
+
         let of_goim = self.goim.listen_goim.as_deref().unwrap_or_default();
         check_loopback(
             accepts_clients,
             &[(CLIENTS, &*self.listen_clients), (GOIM, of_goim)],
         )
         .await?;
-        check_advertised([
-            ("peer", self.advertise_peer.is_some(), &self.listen_peer),
-            ("api", self.advertise_api.is_some(), &self.listen_api),
-        ])?;
+        check_advertised("peer", self.advertise_peer.is_some(), &self.listen_peer)?;
+        check_advertised("api", self.advertise_api.is_some(), &self.listen_api)?;
+
         let settings = Settings {
             id: self.id,
             cluster: self.cluster,
@@ -257,6 +262,7 @@ impl GatewayArgs {
             },
             ..Settings::default()
         };
+
         settings
             .check()
             .map_err(|error| ConfigError(error.to_string()))?;
@@ -277,6 +283,7 @@ fn client_path(text: &str) -> Result<String, String> {
             "load balancers ask there whether the gateway is ready; give another one, such as /socket",
         ));
     }
+
     Ok(text.to_owned())
 }
 
@@ -516,7 +523,8 @@ mod tests {
 
     #[tokio::test]
     async fn policies_are_put_together_from_their_flags() {
-        let (user, device) = (Per::User, Per::Device);
+        let user = Per::User;
+        let device = Per::Device;
         for (flags, meant) in [
             (&[][..], Policy::multi(16)),
             (

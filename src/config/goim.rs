@@ -53,6 +53,7 @@ impl GoimArgs {
         if !self.goim && self.listen_goim.is_none() {
             return Ok(None);
         }
+
         if client_paths.iter().any(|path| path == GOIM_PATH) {
             let flag = if self.listen_goim.is_some() {
                 "--listen-goim"
@@ -65,12 +66,14 @@ impl GoimArgs {
             )));
         }
         if self.goim_heartbeat < HEARTBEAT_MIN || self.goim_heartbeat_max == 0 {
-            let (heartbeat, max) = (time_text(self.goim_heartbeat), self.goim_heartbeat_max);
+            let heartbeat = time_text(self.goim_heartbeat);
+            let max = self.goim_heartbeat_max;
             return Err(ConfigError(format!(
                 "--goim-heartbeat is at least 1s and --goim-heartbeat-max at least 1, not {heartbeat} and {max}: clients \
                  would be closed between two heartbeats"
             )));
         }
+
         Ok(Some(GoimSettings {
             listen: self.listen_goim.clone(),
             heartbeat: self.goim_heartbeat,

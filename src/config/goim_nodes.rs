@@ -8,7 +8,7 @@ use clap::Args;
 use switchboard_api::GoimNodes;
 
 use super::ConfigError;
-use super::limits::{number, within};
+use super::limits::{check_range, number};
 use super::units::{duration, time_text};
 
 /// Clients get whole seconds.
@@ -37,23 +37,23 @@ impl GoimNodesArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub(super) fn nodes(&self) -> Result<GoimNodes, ConfigError> {
-        within(
+        check_range(
             "goim-heartbeat",
             self.goim_heartbeat,
             HEARTBEAT_RANGE,
             time_text,
         )?;
-        within(
+        check_range(
             "goim-heartbeat-max",
             self.goim_heartbeat_max,
             1..=1000,
             number,
         )?;
-        let (heartbeat, heartbeat_max) = (self.goim_heartbeat, self.goim_heartbeat_max);
+
         Ok(GoimNodes {
             tcp_port: self.advertise_goim,
-            heartbeat,
-            heartbeat_max,
+            heartbeat: self.goim_heartbeat,
+            heartbeat_max: self.goim_heartbeat_max,
         })
     }
 }

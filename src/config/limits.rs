@@ -126,14 +126,14 @@ impl ServiceLimitArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub(super) fn limits(&self, cors_origins: Vec<Origin>) -> Result<ApiLimits, ConfigError> {
-        within(
+        check_range(
             "push-bytes-max",
             self.push_bytes_max,
             1 << 10..=PUSH_BYTES_CEILING,
             bytes_text,
         )?;
-        within("push-items-max", self.push_items_max, 1..=10_000, number)?;
-        within(
+        check_range("push-items-max", self.push_items_max, 1..=10_000, number)?;
+        check_range(
             "lookup-users-max",
             self.lookup_users_max,
             1..=30_000,
@@ -141,43 +141,46 @@ impl ServiceLimitArgs {
         )?;
         // Every directory node accepts batches of this size from other processes, and no larger
         // ones.
-        within(
+        check_range(
             "batch-ops-max",
             self.batch_ops_max,
             1..=ApiLimits::default().batch_ops_max,
             number,
         )?;
-        within(
+        check_range(
             "leader-requests-max",
             self.leader_requests_max,
             1..=1_000_000,
             number,
         )?;
-        within(
+        check_range(
             "api-connections-max",
             self.api_connections_max,
             2..=SOCKETS_CEILING,
             number,
         )?;
-        within(
+        check_range(
             "header-bytes-max",
             self.header_bytes_max,
             4 << 10..=1 << 20,
             bytes_text,
         )?;
-        within(
+        check_range(
             "handshake-timeout",
             self.handshake_timeout,
             seconds(1)..=seconds(600),
             time_text,
         )?;
+
         if self.watches_max >= self.api_connections_max {
-            let (watches, connections) = (self.watches_max, self.api_connections_max);
+            let watches = self.watches_max;
+            let connections = self.api_connections_max;
             return Err(ConfigError(format!(
                 "--watches-max {watches} is not below --api-connections-max {connections}: each watch holds a connection, and \
                  no other request would be possible"
             )));
         }
+
         Ok(ApiLimits {
             push_bytes_max: self.push_bytes_max,
             push_items_max: self.push_items_max,
@@ -206,6 +209,7 @@ fn ttl(text: &str) -> Result<(Option<String>, Duration), String> {
     if let Some(app) = app.filter(|app| !is_app_key(app)) {
         return Err(format!("{app:?} is no id of an app"));
     }
+
     Ok((app.map(str::to_owned), duration(time.trim())?))
 }
 
@@ -219,78 +223,79 @@ impl ClientLimitArgs {
         &self,
         services: &ServiceLimitArgs,
     ) -> Result<(ClientLimits, PeerLimits), ConfigError> {
-        within(
+        check_range(
             "connections-max",
             self.connections_max,
             1..=SOCKETS_CEILING,
             number,
         )?;
-        within(
+        check_range(
             "connections-per-address-max",
             self.connections_per_address_max,
             1..=u32::MAX,
             number,
         )?;
-        within(
+        check_range(
             "handshakes-max",
             self.handshakes_max,
             2..=SOCKETS_CEILING,
             number,
         )?;
-        within(
+        check_range(
             "connect-timeout",
             self.connect_timeout,
             seconds(1)..=seconds(600),
             time_text,
         )?;
         // Must be enough for a token and metadata.
-        within(
+        check_range(
             "frame-bytes-max",
             self.frame_bytes_max,
             16 << 10..=16 << 20,
             bytes_text,
         )?;
-        within(
+        check_range(
             "messages-per-second",
             self.messages_per_second,
             1..=1_000_000,
             number,
         )?;
-        within(
+        check_range(
             "subscriptions-max",
             self.subscriptions_max,
             1..=100_000,
             number,
         )?;
-        within(
+        check_range(
             "outbox-messages-max",
             self.outbox_messages_max,
             1..=1_000_000,
             number,
         )?;
-        within(
+        check_range(
             "idempotency-memory",
             self.idempotency_memory,
             seconds(1)..=seconds(3600),
             time_text,
         )?;
+
         if self.messages_burst < self.messages_per_second {
-            let (burst, rate) = (self.messages_burst, self.messages_per_second);
+            let burst = self.messages_burst;
+            let rate = self.messages_per_second;
             return Err(ConfigError(format!(
                 "--messages-burst {burst} is below --messages-per-second {rate}: on a slow network the messages of a second can \
                  arrive at once, and the client would be closed for them"
             )));
         }
         if self.outbox_bytes_max < services.push_bytes_max {
-            let (outbox, push) = (
-                bytes_text(self.outbox_bytes_max),
-                bytes_text(services.push_bytes_max),
-            );
+            let outbox = bytes_text(self.outbox_bytes_max);
+            let push = bytes_text(services.push_bytes_max);
             return Err(ConfigError(format!(
                 "--outbox-bytes-max {outbox} is below --push-bytes-max {push}: a client would be closed for one push that waits \
                  behind another"
             )));
         }
+
         let clients = ClientLimits {
             connections_max: self.connections_max,
             per_address_max: self.connections_per_address_max,
@@ -304,18 +309,16 @@ impl ClientLimitArgs {
             outbox_bytes_max: self.outbox_bytes_max,
             ..ClientLimits::default()
         };
-        Ok((
-            clients,
-            PeerLimits {
-                remembered_for: self.idempotency_memory,
-                ..PeerLimits::default()
-            },
-        ))
+        let peers = PeerLimits {
+            remembered_for: self.idempotency_memory,
+            ..PeerLimits::default()
+        };
+        Ok((clients, peers))
     }
 }
 
 /// Refuses a value outside its range.
-pub(super) fn within<T: PartialOrd + Copy>(
+pub(super) fn check_range<T: PartialOrd + Copy>(
     flag: &str,
     value: T,
     range: RangeInclusive<T>,
@@ -324,7 +327,9 @@ pub(super) fn within<T: PartialOrd + Copy>(
     if range.contains(&value) {
         return Ok(());
     }
-    let (least, most) = (text(*range.start()), text(*range.end()));
+
+    let least = text(*range.start());
+    let most = text(*range.end());
     Err(ConfigError(format!(
         "--{flag} is {least} to {most}, not {}",
         text(value)

@@ -11,7 +11,7 @@ use switchboard_store::StoreEngine;
 use switchboard_store::redis::RedisAddress;
 
 use super::ConfigError;
-use super::limits::{HEADING, within};
+use super::limits::{HEADING, check_range};
 use super::units::{size, size_text};
 
 /// Engine of the message store.
@@ -69,10 +69,10 @@ impl MessageStoreArgs {
                 engine(text).map_err(|why| ConfigError(format!("--message-store: {why}")))
             }
             (None, Some(file)) => {
-                let read = read_secret(file)
-                    .map_err(|error| error.to_string())
-                    .and_then(|text| engine(&text));
-                read.map_err(|why| ConfigError(format!("--message-store-file: {why}")))
+                let refused =
+                    |why: &dyn fmt::Display| ConfigError(format!("--message-store-file: {why}"));
+                let text = read_secret(file).map_err(|error| refused(&error))?;
+                engine(&text).map_err(|why| refused(&why))
             }
             (Some(_), Some(_)) => Err(ConfigError(String::from(
                 "--message-store and --message-store-file both name a store; leave one out",
@@ -100,7 +100,7 @@ impl StoreSizeArgs {
     /// # Errors
     /// If the size is out of range.
     pub fn size_max(&self) -> Result<u64, ConfigError> {
-        within(
+        check_range(
             "message-store-max-size",
             self.message_store_max_size,
             64 << 10..=1 << 40,

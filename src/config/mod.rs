@@ -55,7 +55,7 @@ pub use pings::PingArgs;
 pub use policy::PolicyArgs;
 pub use resume::ResumeArgs;
 pub use security::{OpenRoutes, Security, SecurityArgs};
-pub use standalone::StandaloneArgs;
+pub use standalone::{CredentialFiles, StandaloneArgs};
 pub use tokens::TokenArgs;
 pub use upstream::UpstreamArgs;
 
@@ -81,68 +81,63 @@ const GOIM: &str = "listen-goim";
 /// # Errors
 /// When a lease could run out during a single fail-over.
 pub fn check_together(leases: &[Duration], elections: &[Duration]) -> Result<(), ConfigError> {
-    for (lease, election_max) in leases
-        .iter()
-        .flat_map(|lease| elections.iter().map(move |longest| (*lease, *longest)))
-    {
-        lease::check(lease, election_max).map_err(|why| {
-            ConfigError(format!("[gateway] lease and [directory] election: {why}"))
-        })?;
+    for &lease in leases {
+        for &election_max in elections {
+            lease::check(lease, election_max).map_err(|why| {
+                ConfigError(format!("[gateway] lease and [directory] election: {why}"))
+            })?;
+        }
     }
     Ok(())
 }
 
-/// Refuses listening addresses that other machines can't connect to, unless another address is
-/// announced.
-fn check_advertised(listeners: [(&str, bool, &str); 2]) -> Result<(), ConfigError> {
-    for (which, _, address) in listeners
-        .into_iter()
-        .filter(|(_, is_advertised, _)| !is_advertised)
-    {
-        // For port 0 the process announces the port that it gets.
-        let chosen = address.strip_suffix(":0").map(|host| format!("{host}:1"));
-        net::check_reachable(chosen.as_deref().unwrap_or(address)).map_err(|why| {
-            ConfigError(format!(
-                "--listen-{which} {address} would be announced to other processes, but {why}, with --advertise-{which}"
-            ))
-        })?;
+/// Refuses the address of `--listen-{which}` if other machines can't connect to it, unless another
+/// address is announced.
+fn check_advertised(which: &str, is_advertised: bool, address: &str) -> Result<(), ConfigError> {
+    if is_advertised {
+        return Ok(());
     }
-    Ok(())
+
+    // For port 0 the process announces the port that it gets.
+    let chosen = address.strip_suffix(":0").map(|host| format!("{host}:1"));
+    net::check_reachable(chosen.as_deref().unwrap_or(address)).map_err(|why| {
+        ConfigError(format!(
+            "--listen-{which} {address} would be announced to other processes, but {why}, with --advertise-{which}"
+        ))
+    })
 }
 
 /// Refuses addresses that other machines can reach, unless callers are authenticated or the
 /// operator accepts the risk.
 async fn check_loopback(is_safe: bool, listeners: &[(&str, &str)]) -> Result<(), ConfigError> {
-    for (flag, address) in listeners
-        .iter()
-        .filter(|(_, address)| !is_safe && !address.is_empty())
-    {
-        match net::is_loopback(address).await {
-            Ok(true) => {}
-            Ok(false) => {
-                let (what, instead) = if [CLIENTS, GOIM].contains(flag) {
-                    (
-                        "anyone could connect as any user",
-                        "authenticate clients with --client-token-… or --connect-url, serve only Pusher clients with \
-                         --pusher-only, or accept that with --anonymous-clients",
-                    )
-                } else {
-                    (
-                        "anyone could register and push",
-                        "give all processes the same --cluster-secret-file, or accept that with --insecure",
-                    )
-                };
-                return Err(ConfigError(format!(
-                    "--{flag} {address} can be reached from other machines, and no credentials are configured: {what}; \
-                     {instead}, or listen on a loopback address"
-                )));
-            }
-            Err(error) => {
-                return Err(ConfigError(format!(
-                    "--{flag} {address} is no address: {error}"
-                )));
-            }
+    if is_safe {
+        return Ok(());
+    }
+
+    for (flag, address) in listeners.iter().filter(|(_, address)| !address.is_empty()) {
+        let is_loopback = net::is_loopback(address)
+            .await
+            .map_err(|error| ConfigError(format!("--{flag} {address} is no address: {error}")))?;
+        if is_loopback {
+            continue;
         }
+
+        let (what, instead) = if [CLIENTS, GOIM].contains(flag) {
+            (
+                "anyone could connect as any user",
+                "authenticate clients with --client-token-… or --connect-url, serve only Pusher clients with \
+                 --pusher-only, or accept that with --anonymous-clients",
+            )
+        } else {
+            (
+                "anyone could register and push",
+                "give all processes the same --cluster-secret-file, or accept that with --insecure",
+            )
+        };
+        return Err(ConfigError(format!(
+            "--{flag} {address} can be reached from other machines, and no credentials are configured: {what}; \
+             {instead}, or listen on a loopback address"
+        )));
     }
     Ok(())
 }
@@ -153,13 +148,10 @@ mod tests {
 
     #[test]
     fn an_address_that_means_all_needs_one_to_tell_others() {
-        let peer = ("peer", true, "0.0.0.0:7200");
-        assert_eq!(
-            check_advertised([peer, ("api", false, "10.0.0.1:0")]),
-            Ok(())
-        );
+        assert_eq!(check_advertised("peer", true, "0.0.0.0:7200"), Ok(()));
+        assert_eq!(check_advertised("api", false, "10.0.0.1:0"), Ok(()));
         for address in ["0.0.0.0:7100", "[::]:7100", ":::0", "0:7100"] {
-            let refused = check_advertised([peer, ("api", false, address)]).unwrap_err();
+            let refused = check_advertised("api", false, address).unwrap_err();
             assert!(
                 refused.0.contains("--advertise-api") && refused.0.contains(address),
                 "{refused}"

@@ -29,19 +29,19 @@ impl SettingNames {
             .filter_map(|word| word.to_str())
             .find(is_verb)
             .unwrap_or_default();
+
         let mut names = Self::default();
         for table in ["", verb] {
             for flag in of_file.get(table).into_iter().flatten() {
-                let (open, close) = if table.is_empty() {
-                    ("", "")
+                let key = flag.replace('-', "_");
+                let name = if table.is_empty() {
+                    key
                 } else {
-                    ("[", "] ")
+                    format!("[{table}] {key}")
                 };
-                names.given.insert(
-                    flag.clone(),
-                    format!("{open}{table}{close}{}", flag.replace('-', "_")),
-                );
+                names.given.insert(flag.clone(), name);
             }
+
             for variable in variables.get(table).into_iter().flatten() {
                 names
                     .variables
@@ -53,6 +53,8 @@ impl SettingNames {
                 }
             }
         }
+
+        // A flag overrides the file and the environment, so its setting keeps the name of the flag.
         for argument in arguments
             .iter()
             .filter_map(|argument| argument.to_str()?.strip_prefix("--"))
@@ -68,6 +70,7 @@ impl SettingNames {
     pub fn rename(&self, message: &str) -> String {
         let mut parts = message.split("--");
         let mut renamed = parts.next().unwrap_or_default().to_owned();
+
         for part in parts {
             let end = part
                 .find(|c: char| !c.is_ascii_lowercase() && c != '-')
@@ -91,6 +94,7 @@ impl SettingNames {
                 // The placeholder after a flag is dropped with the flag.
                 let name = self.given.get(flag_of(&arg)).unwrap_or(&arg);
                 error.insert(ContextKind::InvalidArg, ContextValue::String(name.clone()));
+
                 // The message of clap about numbers has no example.
                 if error.kind() == ErrorKind::ValueValidation
                     && arg.ends_with(&format!("<{NUMBER}>"))

@@ -46,6 +46,7 @@ pub(super) fn choose_addresses(
     if args.nodes.is_empty() {
         return Ok(());
     }
+
     if args.nodes.len() > NODES_MAX {
         return Err(ConfigError(format!(
             "--nodes has at most {NODES_MAX} addresses, not {}",
@@ -62,6 +63,7 @@ pub(super) fn choose_addresses(
             "--nodes names {twice} twice; each node has an address of its own"
         )));
     }
+
     let own = own_entry(args, host_name)?;
     if args.advertise_peer.is_none()
         && port(&own) == port(&args.listen_api)
@@ -71,6 +73,7 @@ pub(super) fn choose_addresses(
             "--nodes has {own}, with the port of --listen-api; give that of --listen-peer"
         )));
     }
+
     if args.advertise_api.is_none()
         && check_reachable(&args.listen_api).is_err()
         && let (Ok((host, _)), Ok((_, port @ 1..))) =
@@ -94,6 +97,7 @@ fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigErro
             .find(|node| node.eq_ignore_ascii_case(address))
             .cloned()
     };
+
     if let Some(given) = &args.advertise_peer {
         let missing = || {
             ConfigError(format!(
@@ -105,6 +109,7 @@ fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigErro
     if let Some(own) = listed(&args.listen_peer) {
         return Ok(own);
     }
+
     for name in [host_name, host_name.split('.').next().unwrap_or_default()] {
         let mut named: Vec<&String> = args
             .nodes
@@ -118,6 +123,7 @@ fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigErro
             return Ok(own.clone());
         }
     }
+
     Err(ConfigError(format!(
         "--nodes {all} has no single entry for this host, {host_name:?}; the list names all nodes. Add this one, or choose \
          its entry with --advertise-peer"
@@ -147,7 +153,7 @@ mod tests {
             nodes,
         ];
         let mut args = Line::parse_from(flags.iter().chain(more)).args;
-        crate::config::addresses::of_directory(&mut args).map_err(|error| error.0)?;
+        crate::config::addresses::normalise_directory(&mut args).map_err(|error| error.0)?;
         assert!(NEW_IDS.contains(&id(&args).unwrap()));
         choose_addresses(&mut args, host).map_err(|error| error.0)?;
         Ok(format!(

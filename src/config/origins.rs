@@ -46,24 +46,22 @@ pub(super) fn client_origins(texts: &[String]) -> Result<Option<Vec<Pattern>>, C
                  without a path, and * stands for anything, such as https://*.example.com"
             )));
         }
+
         origins.push(Pattern::new(&as_sent(text)));
     }
+
     Ok((!origins.is_empty()).then_some(origins))
 }
 
 /// Origin as browsers send it: in lower case, without the default port of its scheme.
 fn as_sent(text: &str) -> String {
     let origin = text.trim().to_ascii_lowercase();
-    let usual = if origin.starts_with("https://") {
-        ":443"
-    } else {
-        ":80"
+    let without_port = match origin.split_once("://") {
+        Some(("https", _)) => origin.strip_suffix(":443"),
+        Some(("http", _)) => origin.strip_suffix(":80"),
+        _ => None,
     };
-    let is_web = origin.starts_with("http://") || origin.starts_with("https://");
-    origin
-        .strip_suffix(usual)
-        .filter(|_| is_web)
-        .map_or_else(|| origin.clone(), str::to_owned)
+    without_port.unwrap_or(&origin).to_owned()
 }
 
 fn is_host(host: &str) -> bool {

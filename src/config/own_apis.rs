@@ -8,7 +8,7 @@ use toml::Table;
 
 use super::environment::Environment;
 use super::file::ROLES;
-use super::raw::bare;
+use super::raw::unquoted;
 use super::standalone::LISTEN_API as STANDALONE_API;
 
 /// Values of `--listen-api` that processes with this environment and this file have. The file was
@@ -25,20 +25,21 @@ pub fn own_apis(file: Option<&Path>, environment: Environment) -> Vec<String> {
 }
 
 fn apis(variable: &str, file: &Table) -> Vec<String> {
-    if !bare(variable).is_empty() {
-        return vec![bare(variable).to_owned()];
+    if !unquoted(variable).is_empty() {
+        return vec![unquoted(variable).to_owned()];
     }
+
     let of_role = |role: &&str| {
         let table = file.get(*role)?;
         let address = table
             .get("listen_api")
             .or(table.get("listen-api"))
             .and_then(|address| address.as_str());
-        let address = address.map(bare).filter(|address| !address.is_empty());
-        address
-            .or((*role == "standalone").then_some(STANDALONE_API))
-            .map(str::to_owned)
+        let address = address.map(unquoted).filter(|address| !address.is_empty());
+        let default = (*role == "standalone").then_some(STANDALONE_API);
+        address.or(default).map(str::to_owned)
     };
+
     let found: Vec<String> = ROLES.iter().filter_map(of_role).collect();
     if found.is_empty() {
         vec![STANDALONE_API.to_owned()]

@@ -25,14 +25,17 @@ impl PingArgs {
     ///
     /// # Errors
     /// When a time is too short.
-    pub(super) fn put(&self, clients: &mut ClientLimits) -> Result<(), ConfigError> {
+    pub(super) fn apply_to(&self, clients: &mut ClientLimits) -> Result<(), ConfigError> {
         if self.ping.min(self.pong_timeout) < Duration::from_secs(1) {
-            let (ping, pong) = (time_text(self.ping), time_text(self.pong_timeout));
+            let ping = time_text(self.ping);
+            let pong = time_text(self.pong_timeout);
             return Err(ConfigError(format!(
                 "--ping and --pong-timeout are at least 1s, not {ping} and {pong}: a slow network needs as much"
             )));
         }
-        (clients.heartbeat, clients.pong_timeout) = (self.ping, self.pong_timeout);
+
+        clients.heartbeat = self.ping;
+        clients.pong_timeout = self.pong_timeout;
         Ok(())
     }
 }

@@ -78,6 +78,7 @@ impl PolicyArgs {
             HandoverArg::Wait => Handover::Wait,
             HandoverArg::Immediate => Handover::Immediate,
         };
+
         match self.policy {
             PolicyArg::Multi => Policy::Multi { max: self.max, per },
             PolicyArg::NewestWins => Policy::NewestWins { per, handover },

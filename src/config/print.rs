@@ -27,6 +27,15 @@ pub struct Setting {
     pub is_secret: bool,
 }
 
+/// Settings of one table of the configuration file.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SettingTable {
+    /// Name of the table; empty for the settings above all tables.
+    pub role: String,
+    /// Settings, in the order of their definitions.
+    pub settings: Vec<Setting>,
+}
+
 /// Settings of a verb, in the order of their definitions. `of_file` contains the flags that the
 /// file sets, `variables` the variables of the verb.
 pub fn settings(
@@ -43,17 +52,15 @@ pub fn settings(
         let value = matches
             .get_raw(id)
             .map(|texts| value(arg, texts.map(|text| text.to_string_lossy().into_owned())));
+
+        let is_own = |variable: &Variable| variable.is_set && variable.flag == flag;
         let from = match matches.value_source(id) {
             Some(ValueSource::CommandLine) => "flag",
-            _ if variables
-                .iter()
-                .any(|variable| variable.is_set && variable.flag == flag) =>
-            {
-                "environment"
-            }
+            _ if variables.iter().any(is_own) => "environment",
             _ if of_file.iter().any(|set| set == flag) => "file",
             _ => "default",
         };
+
         let is_secret = value.is_some() && arg.is_hide_env_values_set();
         Setting {
             name: flag.replace('-', "_"),
@@ -62,6 +69,7 @@ pub fn settings(
             is_secret,
         }
     };
+
     flags.map(setting).collect()
 }
 
@@ -74,6 +82,7 @@ fn value(arg: &Arg, mut texts: impl Iterator<Item = String>) -> Value {
                 .collect(),
         );
     }
+
     let text = texts.next().unwrap_or_default();
     match text.parse::<i64>() {
         _ if is_switch(arg) => Value::Boolean(switch(&text).unwrap_or_default()),
@@ -84,12 +93,13 @@ fn value(arg: &Arg, mut texts: impl Iterator<Item = String>) -> Value {
 
 /// Configuration file with the same settings, and the source of each value as a comment. Unset and
 /// hidden values are comments, too.
-pub fn toml_text(tables: &[(String, Vec<Setting>)]) -> String {
+pub fn toml_text(tables: &[SettingTable]) -> String {
     let mut text = String::new();
-    for (table, settings) in tables.iter().filter(|(_, settings)| !settings.is_empty()) {
-        if !table.is_empty() {
-            let _ = write!(text, "\n[{table}]\n");
+    for SettingTable { role, settings } in tables {
+        if !role.is_empty() && !settings.is_empty() {
+            let _ = write!(text, "\n[{role}]\n");
         }
+
         for Setting {
             name,
             value,
@@ -113,25 +123,19 @@ pub fn toml_text(tables: &[(String, Vec<Setting>)]) -> String {
 
 /// The same settings as a JSON object of tables, with `value`, `from` and `secret` for each
 /// setting.
-pub fn json(tables: &[(String, Vec<Setting>)]) -> serde_json::Value {
+pub fn json(tables: &[SettingTable]) -> serde_json::Value {
     let mut all = Map::new();
-    for (table, settings) in tables {
-        let settings = settings.iter().map(
-            |Setting {
-                 name,
-                 value,
-                 from,
-                 is_secret,
-             }| {
-                (
-                    name.clone(),
-                    json!({ "value": value, "from": from, "secret": is_secret }),
-                )
-            },
-        );
-        match table.as_str() {
-            "" => all.extend(settings),
-            table => drop(all.insert(table.to_owned(), settings.collect::<Map<_, _>>().into())),
+    for SettingTable { role, settings } in tables {
+        let fields = settings.iter().map(|setting| {
+            let Setting { value, from, .. } = setting;
+            let facts = json!({ "value": value, "from": from, "secret": setting.is_secret });
+            (setting.name.clone(), facts)
+        });
+
+        if role.is_empty() {
+            all.extend(fields);
+        } else {
+            all.insert(role.clone(), fields.collect::<Map<_, _>>().into());
         }
     }
     all.into()

@@ -36,34 +36,43 @@ pub(super) fn cleaned(arg: &Arg, text: &str) -> String {
             text.to_owned()
         };
     }
+
     if arg.get_value_delimiter().is_none() {
-        let text = bare(text);
+        let text = unquoted(text);
         let is_number = arg
             .get_value_names()
             .is_some_and(|names| names.iter().any(|name| name == NUMBER));
-        return whole_number(text)
-            .filter(|_| is_number)
-            .unwrap_or_else(|| text.to_owned());
+        if is_number && let Some(digits) = whole_number(text) {
+            return digits;
+        }
+        return text.to_owned();
     }
-    let items = bare(text)
+
+    let items = unquoted(text)
         .split([',', '\n'])
-        .map(bare)
+        .map(unquoted)
         .filter(|item| !item.is_empty());
     items.collect::<Vec<_>>().join(",")
 }
 
 /// Digits of a large number in the notation of Helm: `1e+06`.
 fn whole_number(text: &str) -> Option<String> {
-    let number: f64 = text.parse().ok().filter(|_| text.contains(['e', 'E']))?;
-    (number.fract() == 0.0 && (0.0..1e15).contains(&number)).then(|| format!("{number:.0}"))
+    if !text.contains(['e', 'E']) {
+        return None;
+    }
+
+    let number: f64 = text.parse().ok()?;
+    let is_whole = number.fract() == 0.0 && (0.0..1e15).contains(&number);
+    is_whole.then(|| format!("{number:.0}"))
 }
 
 /// Removes blanks and quotation marks around a text.
-pub(super) fn bare(text: &str) -> &str {
+pub(super) fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let inner = QUOTES
         .iter()
         .find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
+
     // Quotation marks inside belong to the items of a list.
     inner
         .filter(|inner| !inner.contains(QUOTES))
@@ -76,7 +85,8 @@ mod tests {
 
     #[test]
     fn what_belongs_to_the_file_around_a_value_is_left_out() {
-        let (one, list) = (Arg::new("one"), Arg::new("list").value_delimiter(','));
+        let one = Arg::new("one");
+        let list = Arg::new("list").value_delimiter(',');
         for (text, value) in [
             ("gw-1", "gw-1"),
             (" \"gw-1\"\r\n", "gw-1"),

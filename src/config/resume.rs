@@ -6,7 +6,7 @@ use clap::Args;
 use switchboard_gateway::{ClientLimits, RESUME_WINDOW_MAX};
 
 use super::ConfigError;
-use super::limits::{HEADING, number, within};
+use super::limits::{HEADING, check_range, number};
 use super::units::{bytes, bytes_text, duration, time_text};
 
 /// Settings for resuming connections.
@@ -37,25 +37,26 @@ impl ResumeArgs {
     ///
     /// # Errors
     /// The first invalid setting, with the reason.
-    pub(super) fn put(&self, clients: &mut ClientLimits) -> Result<(), ConfigError> {
-        within(
+    pub(super) fn apply_to(&self, clients: &mut ClientLimits) -> Result<(), ConfigError> {
+        check_range(
             "resume-window",
             self.resume_window,
             Duration::ZERO..=RESUME_WINDOW_MAX,
             time_text,
         )?;
-        within(
+        check_range(
             "resume-messages-max",
             self.resume_messages_max,
             1..=1_000_000,
             number,
         )?;
-        within(
+        check_range(
             "resume-bytes-max",
             self.resume_bytes_max,
             1 << 10..=1 << 20,
             bytes_text,
         )?;
+
         clients.resume_window = self.resume_window;
         clients.resume_messages_max = self.resume_messages_max;
         clients.resume_bytes_max = self.resume_bytes_max;

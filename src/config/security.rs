@@ -102,7 +102,7 @@ pub enum OpenRoutes {
 pub struct Security {
     /// Shared secrets of the cluster.
     pub secrets: Option<Arc<ClusterSecrets>>,
-    /// Credentials for streams between processes.
+    /// Credentials for links between processes.
     pub peers: Option<Arc<PeerTls>>,
     /// Certificates of the listeners for clients and services.
     pub listener: Option<Arc<ListenerTls>>,
@@ -142,6 +142,7 @@ impl SecurityArgs {
                 ClusterSecrets::read(files),
             )?)),
         };
+
         let credentials = match (
             &self.peer_ca_file,
             &self.peer_cert_file,
@@ -159,6 +160,7 @@ impl SecurityArgs {
             .map(|credentials| PeerTls::load(credentials, name, insecure))
             .transpose();
         let peers = named("peer-cert-file", peers)?.map(Arc::new);
+
         let keys = match (&peers, insecure) {
             (None, _) => KeyPolicy::Ignored,
             (Some(_), true) => KeyPolicy::Accepted,
@@ -170,6 +172,7 @@ impl SecurityArgs {
             open_health: is_open(OpenRoutes::Health),
             open_metrics: is_open(OpenRoutes::Metrics),
         };
+
         let destinations = match &*self.callback_allow {
             [] => Destinations::default(),
             allowed => Destinations::allowing(allowed.to_vec()),
@@ -189,7 +192,8 @@ impl SecurityArgs {
         insecure: bool,
         secrets: Option<&Arc<ClusterSecrets>>,
     ) -> Result<Option<Arc<ListenerTls>>, ConfigError> {
-        let (certificates, keys) = (&self.tls_cert_file, &self.tls_key_file);
+        let certificates = &self.tls_cert_file;
+        let keys = &self.tls_key_file;
         if certificates.is_empty() && keys.is_empty() {
             return Ok(None);
         }
@@ -200,6 +204,7 @@ impl SecurityArgs {
                 keys.len()
             )));
         }
+
         let keys = if keys.is_empty() { certificates } else { keys };
         let files = certificates
             .iter()

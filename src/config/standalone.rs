@@ -60,18 +60,21 @@ pub struct StandaloneArgs(ArgMatches);
 
 impl Args for StandaloneArgs {
     fn augment_args(command: Command) -> Command {
-        let (gateway, node) = (command_of::<GatewayArgs>(), command_of::<DirectoryArgs>());
+        let gateway = command_of::<GatewayArgs>();
+        let node = command_of::<DirectoryArgs>();
         let is_new = |arg: &&Arg| {
             gateway
                 .get_arguments()
                 .all(|known| known.get_id() != arg.get_id())
         };
+
         let mut flags: Vec<&Arg> = gateway
             .get_arguments()
             .chain(node.get_arguments().filter(is_new))
             .collect();
         flags.retain(|arg| !OMITTED.contains(&arg.get_id().as_str()));
         flags.sort_by_key(|arg| arg.get_id() != "data_dir");
+
         command
             .about(ABOUT)
             .after_long_help(EXAMPLES)
@@ -102,6 +105,7 @@ fn command_of<A: Args>() -> Command {
 fn adapted(arg: Arg) -> Arg {
     let arg = arg.display_order(Resettable::Reset);
     let help = |arg: Arg, text: &'static str| arg.help(text).long_help(Resettable::Reset);
+
     match arg.get_id().as_str() {
         "listen_clients" => arg.required(false).default_value(LISTEN_CLIENTS),
         "listen_api" => arg.required(false).default_value(LISTEN_API),
@@ -119,6 +123,15 @@ fn adapted(arg: Arg) -> Arg {
         ),
         _ => arg,
     }
+}
+
+/// Files with the credentials of an installation, as far as it has any.
+#[derive(Debug, Default)]
+pub struct CredentialFiles {
+    /// File with the first key for the API.
+    pub first_key: Option<PathBuf>,
+    /// File with the secret of tokens.
+    pub token_secret: Option<PathBuf>,
 }
 
 /// Arguments of the two roles.
@@ -157,7 +170,7 @@ impl StandaloneArgs {
 
     /// Advice for settings that are valid, but probably not intended.
     pub fn advice(&self) -> Option<String> {
-        self.as_given(self.some_peer())
+        self.as_given(self.placeholder_peer())
             .ok()?
             .gateway
             .tokens
@@ -165,18 +178,16 @@ impl StandaloneArgs {
     }
 
     /// Files with the first key and with the secret of tokens, if there are any.
-    pub fn key_and_token_files(&self) -> (Option<PathBuf>, Option<PathBuf>) {
-        let Ok(Roles { node, gateway }) = self.roles(self.some_peer()) else {
-            return (None, None);
+    pub fn key_and_token_files(&self) -> CredentialFiles {
+        let Ok(Roles { node, gateway }) = self.roles(self.placeholder_peer()) else {
+            return CredentialFiles::default();
         };
-        (
-            node.first_key_file,
-            gateway
-                .tokens
-                .client_token_hmac_secret_file
-                .into_iter()
-                .next(),
-        )
+
+        let token_secrets = gateway.tokens.client_token_hmac_secret_file;
+        CredentialFiles {
+            first_key: node.first_key_file,
+            token_secret: token_secrets.into_iter().next(),
+        }
     }
 
     /// Secrets that a start has to create in the data directory.
@@ -191,27 +202,27 @@ impl StandaloneArgs {
                 "this is the data of a directory node; give another directory",
             )));
         }
+
         let has_state = standalone_node_dir(&dir)
             .read_dir()
             .is_ok_and(|mut entries| entries.next().is_some());
         let mut missing = Vec::new();
-        for name in own_secrets(&self.as_given(self.some_peer())?) {
-            match (
-                name,
-                dir.join(name)
-                    .try_exists()
-                    .map_err(|error| refused(error.to_string()))?,
-            ) {
-                (_, true) => {}
+        for name in own_secrets(&self.as_given(self.placeholder_peer())?) {
+            let exists = dir.join(name).try_exists();
+            if exists.map_err(|error| refused(error.to_string()))? {
+                continue;
+            }
+
+            match name {
                 // The operator has deleted the file, and a new key would replace the first one.
-                (FIRST_KEY, false) if has_state => {}
-                (CLUSTER_SECRET, false) if has_state => {
+                FIRST_KEY if has_state => {}
+                CLUSTER_SECRET if has_state => {
                     return Err(refused(format!(
                         "it has a state, but no {CLUSTER_SECRET}; put that file back. Otherwise `switchboard init` \
                          with this directory creates one, and the secrets of webhooks and apps are lost"
                     )));
                 }
-                (_, false) => missing.push(name),
+                _ => missing.push(name),
             }
         }
         Ok(missing)
@@ -235,7 +246,9 @@ impl StandaloneArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub async fn check(&self) -> Result<(node::Settings, gateway::Settings), ConfigError> {
-        let (missing, mut roles) = (self.missing_secrets()?, self.roles(self.some_peer())?);
+        let missing = self.missing_secrets()?;
+        let mut roles = self.roles(self.placeholder_peer())?;
+
         let Roles { node, gateway } = &mut roles;
         if missing.contains(&CLUSTER_SECRET) {
             node.security.cluster_secret_file.clear();
@@ -246,19 +259,22 @@ impl StandaloneArgs {
             gateway.tokens.client_token_hmac_secret_file.clear();
             gateway.tokens.client_token_hmac_secret_key = random_text().parse().ok();
         }
+
         roles.settings().await
     }
 
     /// Peer address for checks, which bind nothing.
-    fn some_peer(&self) -> SocketAddr {
+    fn placeholder_peer(&self) -> SocketAddr {
         SocketAddr::new(self.inner_ip(), 1)
     }
 
     /// Arguments of the roles, with the files in the data directory.
     fn roles(&self, peer: SocketAddr) -> Result<Roles, ConfigError> {
-        let (dir, mut roles) = (self.data_dir(), self.as_given(peer)?);
+        let dir = self.data_dir();
+        let mut roles = self.as_given(peer)?;
         for name in own_secrets(&roles) {
-            let (Roles { node, gateway }, file) = (&mut roles, dir.join(name));
+            let Roles { node, gateway } = &mut roles;
+            let file = dir.join(name);
             match name {
                 FIRST_KEY => node.first_key_file = file.exists().then_some(file),
                 TOKEN_SECRET => gateway.tokens.client_token_hmac_secret_file.push(file),
@@ -268,27 +284,29 @@ impl StandaloneArgs {
                 }
             }
         }
+
         let Roles { node, gateway } = &mut roles;
         node.data_dir = standalone_node_dir(&dir);
         // Services use the API of the gateway, which relays requests for the node.
         node.advertise_api = None;
         node.security.tls_cert_file.clear();
         node.security.tls_key_file.clear();
-        addresses::of_gateway(gateway)?;
-        if let (None, Ok((_, port @ 1..))) =
-            (&gateway.advertise_api, split_address(&gateway.listen_api))
+
+        addresses::normalise_gateway(gateway)?;
+        if gateway.advertise_api.is_none()
+            && let Ok((_, port @ 1..)) = split_address(&gateway.listen_api)
+            && check_reachable(&gateway.listen_api).is_err()
         {
             // No other process needs the address, so a wildcard needs no --advertise-api.
-            gateway.advertise_api = check_reachable(&gateway.listen_api)
-                .err()
-                .map(|_| format!("127.0.0.1:{port}"));
+            gateway.advertise_api = Some(format!("127.0.0.1:{port}"));
         }
         Ok(roles)
     }
 
     /// Arguments of the roles, with the values of the flags and the addresses between the roles.
     fn as_given(&self, peer: SocketAddr) -> Result<Roles, ConfigError> {
-        let (any, peer) = (SocketAddr::new(peer.ip(), 0).to_string(), peer.to_string());
+        let any = SocketAddr::new(peer.ip(), 0).to_string();
+        let peer = peer.to_string();
         Ok(Roles {
             node: self.role(&[
                 "--nodes",
@@ -312,13 +330,15 @@ impl StandaloneArgs {
     /// Parses `flags` for a role. The values of `standalone` are the defaults of all others.
     fn role<A: Args + FromArgMatches>(&self, flags: &[&str]) -> Result<A, ConfigError> {
         let command = command_of::<A>().no_binary_name(true).mut_args(|arg| {
-            let (values, arg) = (self.values_of(&arg), arg.env(Resettable::Reset));
+            let values = self.values_of(&arg);
+            let arg = arg.env(Resettable::Reset);
             if values.is_empty() {
                 arg
             } else {
                 arg.default_values(values).required(false)
             }
         });
+
         let parsed = command
             .try_get_matches_from(flags)
             .and_then(|matches| A::from_arg_matches(&matches));
@@ -348,6 +368,7 @@ fn own_secrets(Roles { node, gateway }: &Roles) -> Vec<&'static str> {
         || gateway.upstream.connect_url.is_some()
         || gateway.pusher_only
         || gateway.anonymous_clients;
+
     let secrets = [
         (CLUSTER_SECRET, node.security.cluster_secret_file.is_empty()),
         (FIRST_KEY, node.first_key_file.is_none()),
@@ -391,7 +412,7 @@ mod tests {
         args.check().await.unwrap();
         assert!(!dir.exists(), "a check creates nothing");
         assert!(
-            args.settings(args.some_peer())
+            args.settings(args.placeholder_peer())
                 .await
                 .unwrap_err()
                 .0
@@ -400,7 +421,7 @@ mod tests {
         for name in args.missing_secrets().unwrap() {
             keep_or_write(&dir.join(name), &new_secret()).unwrap();
         }
-        let (node, gateway) = args.settings(args.some_peer()).await.unwrap();
+        let (node, gateway) = args.settings(args.placeholder_peer()).await.unwrap();
         assert_eq!(
             (&*node.cluster, &*gateway.cluster, gateway.lease),
             ("c", "c", Duration::from_secs(9))

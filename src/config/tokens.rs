@@ -116,9 +116,7 @@ impl TokenArgs {
         for path in &self.client_token_hmac_secret_file {
             let secret = Secret::read(path)
                 .map_err(|error| unread("client-token-hmac-secret-file", &error))?;
-            let named = |error: KeyError| {
-                refused("client-token-hmac-secret-file", path, &error.to_string())
-            };
+            let named = |error: KeyError| refused("client-token-hmac-secret-file", path, &error);
             keys.add(KeySet::shared(&secret).map_err(named)?);
         }
         if let Some(secret) = &self.client_token_hmac_secret_key {
@@ -129,19 +127,20 @@ impl TokenArgs {
         for path in &self.client_token_public_key_file {
             let pem =
                 read_text(path).map_err(|error| unread("client-token-public-key-file", &error))?;
-            let named =
-                |error: KeyError| refused("client-token-public-key-file", path, &error.to_string());
+            let named = |error: KeyError| refused("client-token-public-key-file", path, &error);
             keys.add(KeySet::public_pem(pem.as_bytes()).map_err(named)?);
         }
+
         let jwks = self.jwks().await?;
         if keys.is_empty() && jwks.is_none() {
-            return self.needless().map_or(Ok(None), |flag| {
-                Err(ConfigError(format!(
-                    "--{flag} is about tokens, but no key is configured to check them with: give \
-                     --client-token-hmac-secret-file, --client-token-public-key-file, --client-token-jwks-file or \
-                     --client-token-jwks-url"
-                )))
-            });
+            let Some(flag) = self.flag_that_needs_keys() else {
+                return Ok(None);
+            };
+            return Err(ConfigError(format!(
+                "--{flag} is about tokens, but no key is configured to check them with: give \
+                 --client-token-hmac-secret-file, --client-token-public-key-file, --client-token-jwks-file or \
+                 --client-token-jwks-url"
+            )));
         }
         if self.client_token_leeway > LEEWAY_MAX {
             let given = self.client_token_leeway;
@@ -149,6 +148,7 @@ impl TokenArgs {
                 "--client-token-leeway is at most {LEEWAY_MAX:?}, not {given:?}"
             )));
         }
+
         Ok(Some(Settings {
             keys,
             jwks,
@@ -190,11 +190,13 @@ impl TokenArgs {
             }
             (None, None) => return Ok(None),
         };
+
         if self.client_token_jwks_refresh < REFRESH_MIN {
             return Err(ConfigError(format!(
                 "--client-token-jwks-refresh is at least {REFRESH_MIN:?}"
             )));
         }
+
         // A URL may be temporarily unreachable when this process starts. A missing or invalid file
         // is a mistake.
         if let JwksLocation::File(path) = &at {
@@ -202,6 +204,7 @@ impl TokenArgs {
                 .await
                 .map_err(|why| refused("client-token-jwks-file", path, &why))?;
         }
+
         Ok(Some(JwksSource {
             at,
             refresh: self.client_token_jwks_refresh,
@@ -210,10 +213,11 @@ impl TokenArgs {
 
     /// Advice for settings that are valid, but probably not intended.
     pub fn advice(&self) -> Option<String> {
-        let url = self
-            .client_token_jwks_url
-            .as_ref()
-            .filter(|_| self.client_token_audience.is_empty())?;
+        let url = self.client_token_jwks_url.as_ref()?;
+        if !self.client_token_audience.is_empty() {
+            return None;
+        }
+
         Some(format!(
             "--client-token-jwks-url {url} is given without --client-token-audience: others may have their tokens signed with \
              the same keys. Tokens that name an audience (`aud`) are refused until it is given, such as the id of the project \
@@ -222,9 +226,14 @@ impl TokenArgs {
     }
 
     /// Flag that has no effect without a key for checking tokens.
-    fn needless(&self) -> Option<&'static str> {
-        let audience = (!self.client_token_audience.is_empty()).then_some("client-token-audience");
-        audience.or((!self.client_token_issuer.is_empty()).then_some("client-token-issuer"))
+    fn flag_that_needs_keys(&self) -> Option<&'static str> {
+        if !self.client_token_audience.is_empty() {
+            Some("client-token-audience")
+        } else if !self.client_token_issuer.is_empty() {
+            Some("client-token-issuer")
+        } else {
+            None
+        }
     }
 }
 
@@ -233,7 +242,7 @@ fn unread(flag: &str, error: &impl std::fmt::Display) -> ConfigError {
     ConfigError(format!("--{flag}: {error}"))
 }
 
-fn refused(flag: &str, path: &Path, why: &str) -> ConfigError {
+fn refused(flag: &str, path: &Path, why: &impl std::fmt::Display) -> ConfigError {
     ConfigError(format!("--{flag} {} can't be used: {why}", path.display()))
 }
 
@@ -424,7 +433,8 @@ mod tests {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let number = |of: std::ops::Range<usize>| URL_SAFE_NO_PAD.encode(&pair.der_bytes()[of]);
         let jwk = json!({ "kty": "EC", "crv": "P-256", "x": number(1..33), "y": number(33..65) });
-        let (pem, set) = (pair.public_key_pem(), json!({ "keys": [&jwk] }).to_string());
+        let pem = pair.public_key_pem();
+        let set = json!({ "keys": [&jwk] }).to_string();
         for (text, setting) in [
             (pem.clone(), "--client-token-public-key-file"),
             (jwk.to_string(), "--client-token-jwks-file"),
@@ -445,7 +455,8 @@ mod tests {
         }
         // Keys and key sets may have a byte-order mark and Windows line ends.
         let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        let (key, set) = (file(&windows(&pem)), file(&windows(&set)));
+        let key = file(&windows(&pem));
+        let set = file(&windows(&set));
         let flags = [
             "--client-token-public-key-file",
             key.path().to_str().unwrap(),

@@ -18,6 +18,7 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
     if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
         return Err(hint.to_owned());
     }
+
     text.parse::<bytesize::ByteSize>()
         .map(|size| size.0)
         .map_err(|error| format!("{error}; {hint}"))
@@ -61,7 +62,9 @@ pub(super) fn range(text: &str) -> Result<(Duration, Duration), String> {
     let (short, long) = text
         .split_once('-')
         .ok_or("a range has the form 300ms-600ms")?;
-    let (short, long) = (duration(short)?, duration(long)?);
+    let short = duration(short)?;
+    let long = duration(long)?;
+
     if short < long {
         Ok((short, long))
     } else {

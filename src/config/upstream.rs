@@ -61,6 +61,7 @@ impl UpstreamArgs {
                 check_url(url).map_err(|error| ConfigError(format!("--{flag}: {error}")))?;
             }
         }
+
         let refuse = |why: &str| Err(ConfigError(why.to_owned()));
         if self.connect_url.is_some() && has_tokens {
             return refuse(
@@ -77,12 +78,14 @@ impl UpstreamArgs {
             );
         }
         if !TIMEOUTS.contains(&self.upstream_timeout) {
-            let (shortest, longest) = (TIMEOUTS.start(), TIMEOUTS.end());
+            let shortest = TIMEOUTS.start();
+            let longest = TIMEOUTS.end();
             let given = self.upstream_timeout;
             return Err(ConfigError(format!(
                 "--upstream-timeout is {shortest:?} to {longest:?}, not {given:?}"
             )));
         }
+
         let signer = self
             .upstream_secret_file
             .as_deref()
@@ -106,12 +109,14 @@ fn signer(path: &Path) -> Result<Signer, ConfigError> {
             path.display()
         ))
     };
+
     let secret = Secret::read(path)
         .map_err(|error| ConfigError(format!("--upstream-secret-file: {error}")))?;
     let secret = std::str::from_utf8(secret.as_bytes()).map_err(|_| refused("it is no text"))?;
     if secret.is_empty() {
         return Err(refused("it is empty"));
     }
+
     Signer::new(secret).map_err(|error| refused(&error.to_string()))
 }
 
@@ -153,10 +158,8 @@ mod tests {
             path,
         ])
         .unwrap();
-        let (signed, expected) = (
-            given.signer.unwrap().sign("a", 1, b"x"),
-            Signer::new("hush").unwrap(),
-        );
+        let signed = given.signer.unwrap().sign("a", 1, b"x");
+        let expected = Signer::new("hush").unwrap();
         assert_eq!(
             signed,
             expected.sign("a", 1, b"x"),

@@ -196,8 +196,9 @@ fn for_callers(listener: &str, host: Option<String>) -> String {
 /// Addresses, places of the secrets, and commands that use them.
 fn introduction(args: &StandaloneArgs, api: &str, clients: &str, is_new: bool) -> String {
     let whole = |path: &Path| absolute(path).unwrap_or_else(|_| path.to_owned());
-    let (key, secret) = args.key_and_token_files();
-    let (key, secret) = (key.as_deref().map(whole), secret.as_deref().map(whole));
+    let files = args.key_and_token_files();
+    let key = files.first_key.as_deref().map(whole);
+    let secret = files.token_secret.as_deref().map(whole);
     let commands = FirstCommands {
         api: api.to_owned(),
         key_file: key.as_deref(),
