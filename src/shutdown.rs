@@ -9,6 +9,7 @@
 use std::fs::{File, read_to_string};
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -47,57 +48,68 @@ impl Hangup {
         let mask = mask
             .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
             .unwrap_or(0);
+
         // SIGHUP is signal 1, the lowest bit of the mask.
-        match (mask & 1, has_terminal) {
-            (1, _) => Self::Nothing,
-            (_, true) => Self::Ends,
-            (_, false) => Self::Reloads,
+        if mask & 1 == 1 {
+            Self::Nothing
+        } else if has_terminal {
+            Self::Ends
+        } else {
+            Self::Reloads
         }
     }
 }
 
 /// Handlers of the signals.
 struct Signals {
-    ends: [Signal; 3],
+    terminate: Signal,
+    interrupt: Signal,
+    quit: Signal,
     /// `None` if SIGHUP stays ignored: a handler would change that.
-    hangup: Option<(Signal, Hangup)>,
+    hangup: Option<HangupHandler>,
+}
+
+/// Handler of SIGHUP.
+struct HangupHandler {
+    signal: Signal,
+    meaning: Hangup,
 }
 
 impl Signals {
     fn handle() -> std::io::Result<Self> {
         let hangup = match Hangup::of_process() {
             Hangup::Nothing => None,
-            meaning => Some((signal(SignalKind::hangup())?, meaning)),
+            meaning => Some(HangupHandler {
+                signal: signal(SignalKind::hangup())?,
+                meaning,
+            }),
         };
-        let ends = [
-            SignalKind::terminate(),
-            SignalKind::interrupt(),
-            SignalKind::quit(),
-        ];
-        let [terminate, interrupt, quit] = ends.map(signal);
+
         Ok(Self {
-            ends: [terminate?, interrupt?, quit?],
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            quit: signal(SignalKind::quit())?,
             hangup,
         })
     }
 
     /// Waits for the next signal that asks for the end.
     async fn end(&mut self, reload: &Notify) {
-        let [terminate, interrupt, quit] = &mut self.ends;
         loop {
             let hangup = async {
                 match &mut self.hangup {
-                    Some((signal, meaning)) => {
+                    Some(HangupHandler { signal, meaning }) => {
                         signal.recv().await;
                         *meaning
                     }
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
-                _ = terminate.recv() => return,
-                _ = interrupt.recv() => return,
-                _ = quit.recv() => return,
+                _ = self.terminate.recv() => return,
+                _ = self.interrupt.recv() => return,
+                _ = self.quit.recv() => return,
                 meaning = hangup => match meaning {
                     Hangup::Ends => return,
                     Hangup::Reloads => {
@@ -112,6 +124,11 @@ impl Signals {
 }
 
 impl Shutdown {
+    /// Runs a task until it ends, or until the request for an orderly end.
+    pub(crate) fn run_until_stop<F: Future>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        self.stop.clone().run_until_cancelled_owned(task).map(drop)
+    }
+
     /// Waits for signals and passes them on. Returns after the second.
     ///
     /// # Errors
@@ -121,10 +138,11 @@ impl Shutdown {
         for asked in [&self.stop, &self.kill] {
             signals.end(&self.reload).await;
             asked.cancel();
+
             // A closed terminal sends SIGHUP more than once. The repetition must not count as a
             // second request.
-            if let Some((_, meaning)) = &mut signals.hangup {
-                *meaning = Hangup::Nothing;
+            if let Some(hangup) = &mut signals.hangup {
+                hangup.meaning = Hangup::Nothing;
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 //! certificate ends.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 /// Interval between looks at the files. Tools such as certbot and cert-manager replace them without
 /// a signal.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Remaining validity from which on a certificate should have been replaced. Certificates of 90
 /// days are usually replaced 30 days before their end.
@@ -35,35 +36,79 @@ pub(super) struct Credentials {
     pub(super) listener: Option<Arc<ListenerTls>>,
 }
 
+/// Authority or intermediate certificate, with the setting that names its file.
+struct AuthorityCertificate {
+    setting: &'static str,
+    facts: CertificateFacts,
+}
+
+/// Files that could not be read again.
+#[derive(Default)]
+struct ReloadFailures {
+    /// Lines for the log.
+    messages: Vec<String>,
+    /// Kinds of the files, for the metrics.
+    labels: Vec<&'static str>,
+}
+
+impl ReloadFailures {
+    /// Logs a change of the file with `what`, or records its failure.
+    fn record(
+        &mut self,
+        process: &str,
+        label: &'static str,
+        what: &str,
+        has_changed: Result<bool, impl Display>,
+    ) {
+        match has_changed {
+            Ok(true) => {
+                tracing::info!(%process, "the {what} have changed and are used from now on")
+            }
+            Ok(false) => {}
+            Err(error) => {
+                let goes_on = "the former contents of that file stay in use";
+                self.messages.push(format!(
+                    "a file with {what} can't be read again, and {goes_on}: {error}"
+                ));
+                self.labels.push(label);
+            }
+        }
+    }
+}
+
 impl Credentials {
     /// Reads all files again from time to time, and after each signal.
     pub(super) async fn keep_current(self, signal: Arc<Notify>) {
         if self.secrets.is_none() && self.peers.is_none() && self.listener.is_none() {
             return;
         }
+
         let mut warned: Option<Instant> = None;
         let mut errors = Vec::new();
         telemetry::credentials_read(&self.process, &[]);
+
         loop {
             self.report_secrets();
+
             let is_due = warned.is_none_or(|at| at.elapsed() >= WARN_EVERY);
-            let comment = self
-                .secrets
-                .as_ref()
-                .and_then(|secrets| secrets.warning())
-                .filter(|_| is_due);
-            if let Some(warning) = comment {
+            let secrets_warning = self.secrets.as_ref().and_then(|secrets| secrets.warning());
+            if is_due && let Some(warning) = secrets_warning {
                 tracing::warn!(process = %self.process, "{warning}");
             }
-            if (self.report_expiry(is_due) || comment.is_some()) && is_due {
+            let ends_soon = self.report_expiry(is_due);
+            if is_due && (ends_soon || secrets_warning.is_some()) {
                 warned = Some(Instant::now());
             }
+
             // The wait ends with the signal or with its time.
-            let _ = Deadline::after(LOOK_EVERY).limit(signal.notified()).await;
+            let _ = Deadline::after(POLL_INTERVAL)
+                .limit(signal.notified())
+                .await;
             let this = self.clone();
             let fresh = threads::apart(move || this.reload())
                 .await
                 .unwrap_or_else(|error| vec![error.to_string()]);
+
             // A file that stays unusable is reported once.
             for error in fresh.iter().filter(|error| !errors.contains(*error)) {
                 tracing::warn!(process = %self.process, "{error}");
@@ -74,40 +119,22 @@ impl Credentials {
 
     /// Reads all files again, and returns the errors.
     fn reload(&self) -> Vec<String> {
-        let (mut errors, mut failed) = (Vec::new(), Vec::new());
-        let mut report = |label: &'static str, what: &str, reloaded: Result<bool, String>| {
-            match reloaded {
-                Ok(true) => {
-                    tracing::info!(process = %self.process, "the {what} have changed and are used from now on")
-                }
-                Ok(false) => {}
-                Err(error) => {
-                    let goes_on = "the former contents of that file stay in use";
-                    errors.push(format!(
-                        "a file with {what} can't be read again, and {goes_on}: {error}"
-                    ));
-                    failed.push(label);
-                }
-            }
-        };
+        let mut failures = ReloadFailures::default();
+
         if let Some(secrets) = &self.secrets {
-            report(
-                "cluster_secret",
-                "secrets of the cluster",
-                secrets.reload().map_err(|error| error.to_string()),
-            );
+            let what = "secrets of the cluster";
+            failures.record(&self.process, "cluster_secret", what, secrets.reload());
         }
+
         if let Some(peers) = &self.peers {
             let label = if peers.secrets().is_some() {
                 "cluster_secret"
             } else {
                 "peer"
             };
-            report(
-                label,
-                "credentials for other processes",
-                peers.reload().map_err(|error| error.to_string()),
-            );
+            let what = "credentials for other processes";
+            failures.record(&self.process, label, what, peers.reload());
+
             let closed: BTreeSet<String> = peers
                 .close_untrusted()
                 .iter()
@@ -118,15 +145,14 @@ impl Credentials {
                 tracing::info!(process = %self.process, peers = ?closed, "{why}");
             }
         }
+
         if let Some(listener) = &self.listener {
-            report(
-                "listener",
-                "certificates of the listeners",
-                listener.reload().map_err(|error| error.to_string()),
-            );
+            let what = "certificates of the listeners";
+            failures.record(&self.process, "listener", what, listener.reload());
         }
-        telemetry::credentials_read(&self.process, &failed);
-        errors
+
+        telemetry::credentials_read(&self.process, &failures.labels);
+        failures.messages
     }
 
     /// Updates the metric by which processes with different secrets are found.
@@ -143,18 +169,22 @@ impl Credentials {
         );
     }
 
-    /// Authorities and intermediate certificates, each with the setting that names its file.
-    fn authorities(&self) -> Vec<(&'static str, CertificateFacts)> {
-        let (peers, listener) = (self.peers.as_deref(), self.listener.as_deref());
+    fn authorities(&self) -> Vec<AuthorityCertificate> {
+        let peers = self.peers.as_deref();
+        let listener = self.listener.as_deref();
         let files = [
             ("peer-ca-file", peers.map(PeerTls::authorities)),
             ("peer-cert-file", peers.map(PeerTls::issuers)),
             ("tls-cert-file", listener.map(ListenerTls::issuers)),
         ];
-        files
-            .into_iter()
-            .flat_map(|(setting, all)| all.into_iter().flatten().map(move |it| (setting, it)))
-            .collect()
+
+        let mut authorities = Vec::new();
+        for (setting, certificates) in files {
+            for facts in certificates.into_iter().flatten() {
+                authorities.push(AuthorityCertificate { setting, facts });
+            }
+        }
+        authorities
     }
 
     /// Updates the metrics of the ends of all certificates. Returns whether one ends soon, and logs
@@ -165,37 +195,39 @@ impl Credentials {
             .chain(self.listener.iter().flat_map(|tls| tls.facts()))
             .collect();
         let ends = own.iter().map(|facts| {
-            (
-                vec![("certificate", facts.name().to_owned())],
-                facts.until_s as f64,
-            )
+            let labels = vec![("certificate", facts.name().to_owned())];
+            (labels, facts.until_s as f64)
         });
         gauge_sets::replace(
             &self.process,
             "switchboard_certificate_expiry_timestamp_seconds",
             ends,
         );
+
         let authorities = self.authorities();
-        let ends = authorities.iter().map(|(setting, facts)| {
-            (
-                vec![
-                    ("authority", facts.subject.clone()),
-                    ("setting", (*setting).to_owned()),
-                ],
-                facts.until_s as f64,
-            )
+        let ends = authorities.iter().map(|authority| {
+            let labels = vec![
+                ("authority", authority.facts.subject.clone()),
+                ("setting", authority.setting.to_owned()),
+            ];
+            (labels, authority.facts.until_s as f64)
         });
         gauge_sets::replace(
             &self.process,
             "switchboard_authority_expiry_timestamp_seconds",
             ends,
         );
+
         let soon_s = clock::wall_ms() / 1000 + WARN_BEFORE_S;
-        let all = own.iter().chain(authorities.iter().map(|(_, facts)| facts));
+        let of_authorities = authorities.iter().map(|authority| &authority.facts);
+        let all = own.iter().chain(of_authorities);
         let ending: Vec<_> = all.filter(|facts| facts.until_s < soon_s).collect();
-        for facts in ending.iter().filter(|_| warns) {
-            let (certificate, until) = (facts.name(), clock::rfc3339(facts.until_s * 1000));
-            tracing::warn!(%certificate, %until, "a certificate ends soon, or has ended; replace its file");
+        if warns {
+            for facts in &ending {
+                let certificate = facts.name();
+                let until = clock::rfc3339(facts.until_s * 1000);
+                tracing::warn!(%certificate, %until, "a certificate ends soon, or has ended; replace its file");
+            }
         }
         !ending.is_empty()
     }

@@ -13,23 +13,22 @@ mod page;
 mod page_access;
 mod playground;
 mod ports;
+mod protocol;
 mod supervisor;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::addresses::Addresses;
-use self::child::{Listeners, Order};
 use self::cluster::Cluster;
-use self::node_process::NodeOrder;
 use self::playground::Playground;
 use self::ports::Reservations;
-use self::supervisor::{ProcessHandle, Supervisor};
+use self::protocol::{Listeners, NodeSpec, ProcessSpec};
+use self::supervisor::{ProcessError, ProcessHandle, Supervisor};
 use super::dev_credentials::DevCredentials;
 use super::{failed, housekeeping, print_line, shortages_of_dev, waiting};
 use crate::cli::CommandError;
@@ -40,11 +39,11 @@ const CLUSTER: &str = "dev";
 
 /// Longest wait for the cluster to accept clients. After that time the addresses are printed
 /// anyway.
-const SETTLE: Duration = Duration::from_secs(20);
+const READY_WITHIN: Duration = Duration::from_secs(20);
 
 /// Whether this process is a node or a gateway of a development cluster.
 pub fn is_child() -> bool {
-    Order::of_process().is_some()
+    ProcessSpec::of_process().is_some()
 }
 
 /// Runs the cluster until a signal ends it.
@@ -52,16 +51,19 @@ pub fn is_child() -> bool {
 /// # Errors
 /// When a setting is invalid, a port is in use, or a node or gateway fails.
 pub async fn run(args: DevArgs) -> Result<(), CommandError> {
-    if let Some(order) = Order::of_process() {
-        child::run(&args, order).await;
+    if let Some(spec) = ProcessSpec::of_process() {
+        child::run(&args, spec).await;
         return Ok(());
     }
+
     let settings = args.gateways().await?;
-    for fewer in shortages_of_dev(settings.clone()) {
-        tracing::info!("{fewer}");
+    for shortage in shortages_of_dev(settings.clone()) {
+        tracing::info!("{shortage}");
     }
+
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
+
     // The temporary directory is dropped after all processes that write into it have ended.
     let (data_dir, _temporary) = data_dir(&args)?;
     let secrets_dir = args.secure.then(|| data_dir.join("credentials"));
@@ -74,18 +76,23 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     let apps = app::or_default(args.apps()?, app_secret, authenticates_clients);
 
     let mut ports = Reservations::new(args.ports);
-    let [nodes, gateways] = orders(
+    let ClusterSpec { nodes, gateways } = specs(
         &args,
         &mut ports,
-        (&data_dir, secrets_dir.as_deref()),
+        &data_dir,
+        secrets_dir.as_deref(),
         authenticates_clients,
     )?;
     let (nodes, node_supervisors) = start(nodes).await?;
     let (gateways, gateway_supervisors) = start(gateways).await?;
     let cluster = Cluster::new(nodes, gateways);
+
     let page = playground::bind(args.ports).await?;
     let link = format!("http://{}", page.address());
-    let offer = playground::obstacle(&args, &settings, &link).map_or(Ok(format!("{link}/")), Err);
+    let offer = match playground::why_unavailable(&args, &settings, &link) {
+        Some(why) => Err(why),
+        None => Ok(format!("{link}/")),
+    };
     if offer.is_ok() {
         tasks.spawn(
             Playground::new(cluster.clone(), args.lease)?.serve(page, shutdown.stop.clone()),
@@ -99,27 +106,24 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     };
     let addresses = Addresses::new(&cluster, offer, app::first(&apps));
     let commands = addresses.commands(credentials.as_ref(), who)?;
+
     let mut shown = false;
     let print = move |ready| {
-        if !std::mem::replace(&mut shown, true) {
+        if !shown {
+            shown = true;
             addresses.show(args.data_dir.as_deref(), args.secure);
             print_line(&commands);
         }
         addresses.print(ready);
     };
-    let report = waiting::tell(
+    let report = waiting::report_readiness(
         String::from("the cluster"),
-        SETTLE,
+        READY_WITHIN,
         move || cluster.check(),
         print,
     );
-    tasks.spawn(
-        shutdown
-            .stop
-            .clone()
-            .run_until_cancelled_owned(report)
-            .map(drop),
-    );
+    tasks.spawn(shutdown.run_until_stop(report));
+
     let ended = wait(node_supervisors, gateway_supervisors, &shutdown).await;
     tracing::info!("the cluster has ended");
     ended
@@ -131,6 +135,7 @@ fn data_dir(args: &DevArgs) -> Result<(PathBuf, Option<tempfile::TempDir>), Comm
     if let Some(dir) = &args.data_dir {
         return Ok((dir.clone(), None));
     }
+
     let temporary = tempfile::Builder::new()
         .prefix("switchboard-dev-")
         .tempdir();
@@ -139,24 +144,32 @@ fn data_dir(args: &DevArgs) -> Result<(PathBuf, Option<tempfile::TempDir>), Comm
     Ok((temporary.path().to_owned(), Some(temporary)))
 }
 
-/// Orders for the nodes and for the gateways, at reserved ports.
-fn orders(
+/// Specifications of all processes.
+struct ClusterSpec {
+    nodes: Vec<ProcessSpec>,
+    gateways: Vec<ProcessSpec>,
+}
+
+/// Specifies the nodes and the gateways, at reserved ports.
+fn specs(
     args: &DevArgs,
     ports: &mut Reservations,
-    (data_dir, credentials): (&Path, Option<&Path>),
+    data_dir: &Path,
+    credentials: Option<&Path>,
     authenticates_clients: bool,
-) -> Result<[Vec<Order>; 2], CommandError> {
+) -> Result<ClusterSpec, CommandError> {
     let directory = (1..=args.directories)
         .map(|i| ports.reserve(7200 + i))
         .collect::<Result<Vec<_>, _>>()?;
     let credentials = credentials.map(Path::to_owned);
-    let order = |addresses, node| Order {
+    let spec = |addresses, node| ProcessSpec {
         addresses,
         directory: directory.clone(),
         credentials: credentials.clone(),
         node,
     };
-    let (mut nodes, mut gateways) = (Vec::new(), Vec::new());
+
+    let mut nodes = Vec::new();
     for (i, peer) in (1..).zip(directory.clone()) {
         let addresses = Listeners {
             id: i.to_string(),
@@ -165,39 +178,35 @@ fn orders(
             peer,
         };
         let data_dir = data_dir.join(format!("directory-{i}"));
-        let node = NodeOrder {
+        let node = NodeSpec {
             id: u64::from(i),
             data_dir,
             authenticates_clients,
             was_ready: false,
         };
-        nodes.push(order(addresses, Some(node)));
+        nodes.push(spec(addresses, Some(node)));
     }
+
+    let mut gateways = Vec::new();
     for i in 1..=args.gateways {
-        let (clients, api, peer) = (
-            ports.reserve(8000 + i)?,
-            ports.reserve(8100 + i)?,
-            ports.reserve(8200 + i)?,
-        );
-        gateways.push(order(
-            Listeners {
-                id: format!("gw-{i}"),
-                clients: Some(clients),
-                api,
-                peer,
-            },
-            None,
-        ));
+        let addresses = Listeners {
+            id: format!("gw-{i}"),
+            clients: Some(ports.reserve(8000 + i)?),
+            api: ports.reserve(8100 + i)?,
+            peer: ports.reserve(8200 + i)?,
+        };
+        gateways.push(spec(addresses, None));
     }
-    Ok([nodes, gateways])
+
+    Ok(ClusterSpec { nodes, gateways })
 }
 
 /// Starts the processes, and waits until all listen.
-async fn start(orders: Vec<Order>) -> Result<(Vec<ProcessHandle>, Vec<Supervisor>), CommandError> {
-    Ok(try_join_all(orders.into_iter().map(supervisor::start))
-        .await?
-        .into_iter()
-        .unzip())
+async fn start(
+    specs: Vec<ProcessSpec>,
+) -> Result<(Vec<ProcessHandle>, Vec<Supervisor>), CommandError> {
+    let started = try_join_all(specs.into_iter().map(supervisor::start)).await?;
+    Ok(started.into_iter().unzip())
 }
 
 /// Supervises the processes until the shutdown, which a failed process starts, too. The nodes stop
@@ -217,6 +226,7 @@ async fn wait(
         of_nodes.stop.cancel();
         ended
     };
+
     let (nodes, gateways) = tokio::join!(supervise(nodes, &of_nodes, &shutdown.stop), gateways);
     nodes.and(gateways).map_err(failed)
 }
@@ -226,14 +236,15 @@ async fn supervise(
     all: Vec<Supervisor>,
     shutdown: &Shutdown,
     on_failure: &CancellationToken,
-) -> Result<(), String> {
+) -> Result<(), ProcessError> {
     let mut tasks: JoinSet<_> = all
         .into_iter()
         .map(|supervisor| supervisor.run(shutdown.clone()))
         .collect();
+
     let mut result = Ok(());
     while let Some(ended) = tasks.join_next().await {
-        result = result.and(ended.unwrap_or_else(|error| Err(error.to_string())));
+        result = result.and(ended.unwrap_or_else(|error| Err(error.into())));
         if result.is_err() {
             on_failure.cancel();
         }

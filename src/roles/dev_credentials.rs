@@ -45,6 +45,7 @@ impl DevCredentials {
         for name in ["cluster.secret", "key", "token.secret", "app.secret"] {
             keep_or_write(&dir.join(name), &random_text()).map_err(failed)?;
         }
+
         if !dir.join("server.pem").exists() {
             let authority = Authority::create(Lifetime::Of(VALID_FOR));
             let hosts = HOSTS.map(str::to_owned).to_vec();
@@ -54,13 +55,16 @@ impl DevCredentials {
                 lifetime: Lifetime::Of(VALID_FOR),
             };
             let issued = authority.issue(&order).map_err(failed)?;
+
             let pem = format!("{}{}", issued.certificate_pem(), issued.key_pem());
             keep_or_write(&dir.join("ca.pem"), &authority.certificate_pem()).map_err(failed)?;
             keep_or_write(&dir.join("server.pem"), &pem).map_err(failed)?;
         }
+
         let secrets = ClusterSecrets::read(&[dir.join("cluster.secret")]).map_err(failed)?;
         let server = dir.join("server.pem");
         let listener = ListenerTls::load(vec![(server.clone(), server)], false).map_err(failed)?;
+
         let key = read_text(&dir.join("key")).map_err(failed)?;
         let first_key = ApiKey::unlimited(
             "first",
@@ -70,11 +74,11 @@ impl DevCredentials {
         );
         let token_secret = read_text(&dir.join("token.secret")).map_err(failed)?;
         let app_secret = read_text(&dir.join("app.secret")).map_err(failed)?;
-        let (secrets, listener) = (Arc::new(secrets), Arc::new(listener));
+
         Ok(Self {
             dir,
-            secrets,
-            listener,
+            secrets: Arc::new(secrets),
+            listener: Arc::new(listener),
             first_key,
             token_secret,
             app_secret,
@@ -86,7 +90,7 @@ impl DevCredentials {
         Arc::clone(&self.secrets)
     }
 
-    /// Credentials of a process for streams to others.
+    /// Credentials of a process for links to others.
     pub(super) fn of_process(&self, name: PeerName) -> Result<Arc<PeerTls>, CommandError> {
         PeerTls::load(PeerCredentials::Secret(self.secrets()), name, false)
             .map(Arc::new)
@@ -143,8 +147,10 @@ impl DevCredentials {
         api: &str,
         node: &str,
     ) -> Result<String, CommandError> {
-        let (dir, token) = (self.dir.display(), self.token("alice")?);
+        let dir = self.dir.display();
+        let token = self.token("alice")?;
         let body = r#"{"event":"hello","data":"from afar"}"#;
+
         Ok(format!(
             "\nTry, each in a terminal of its own:\n  \
              SSL_CERT_FILE={dir}/ca.pem websocat --ping-interval 20 'wss://{clients}/ws?token={token}'\n  \

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use switchboard_api::telemetry;
 use switchboard_node::{self as node, Node};
 use tokio::task::JoinSet;
@@ -11,7 +10,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
-use super::waiting::{self, MOMENT};
+use super::waiting::{self, FIRST_LINE_WITHIN};
 use super::{ReadyLine, failed, fit_node, housekeeping};
 use crate::cli::CommandError;
 use crate::config::DirectoryArgs;
@@ -23,9 +22,10 @@ use crate::shutdown::Shutdown;
 /// When a setting is invalid, the node can't start, or its log fails.
 pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
     let mut settings = args.settings().await?;
-    if let Some(fewer) = fit_node(&mut settings) {
-        tracing::info!("{fewer}");
+    if let Some(shortage) = fit_node(&mut settings) {
+        tracing::info!("{shortage}");
     }
+
     let shutdown = Shutdown::default();
     let _tasks = housekeeping(&shutdown);
     let start = async |settings, stop| Node::start(settings, stop).await.map_err(failed);
@@ -39,10 +39,9 @@ pub(super) async fn serve(
     shutdown: &Shutdown,
     mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
 ) -> Result<(), CommandError> {
-    let (id, founds_alone) = (
-        settings.id.to_string(),
-        settings.peers.len() + settings.nodes.len() == 1,
-    );
+    let id = settings.id.to_string();
+    let founds_alone = settings.peers.len() + settings.nodes.len() == 1;
+
     let mut tasks = JoinSet::new();
     let upkeep = Credentials {
         process: telemetry::process_name("directory", &id),
@@ -51,8 +50,10 @@ pub(super) async fn serve(
         listener: settings.api.listener.tls.clone(),
     };
     tasks.spawn(upkeep.keep_current(Arc::clone(&shutdown.reload)));
+
     let node = start(settings, shutdown.stop.child_token()).await?;
     tracing::info!(node = %id, api = %node.api, peer = %node.peer, "this directory node listens");
+
     let mut line = ReadyLine {
         ready: false,
         role: "directory",
@@ -65,24 +66,19 @@ pub(super) async fn serve(
     let readiness = node.readiness();
     // A script may wait for this line before it starts the other nodes.
     let first_within = if readiness.is_member() || founds_alone {
-        MOMENT
+        FIRST_LINE_WITHIN
     } else {
         Duration::ZERO
     };
     let check = move || readiness.check();
-    let report = waiting::tell(
+    let report = waiting::report_readiness(
         format!("directory node {id}"),
         first_within,
         check,
         move |ready| print(&mut line, ready),
     );
-    tasks.spawn(
-        shutdown
-            .stop
-            .clone()
-            .run_until_cancelled_owned(report)
-            .map(drop),
-    );
+    tasks.spawn(shutdown.run_until_stop(report));
+
     tokio::select! {
         ended = node.wait() => ended.map_err(failed),
         () = shutdown.kill.cancelled() => Ok(()),

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use switchboard_api::telemetry;
 use switchboard_gateway::{Gateway, Settings};
 use tokio::task::JoinSet;
 
 use super::credentials::Credentials;
-use super::waiting::{self, MOMENT};
+use super::waiting::{self, FIRST_LINE_WITHIN};
 use super::{ReadyLine, failed, fit_gateway, housekeeping};
 use crate::cli::CommandError;
 use crate::config::GatewayArgs;
@@ -20,9 +19,10 @@ use crate::shutdown::Shutdown;
 /// When a setting is invalid, the gateway can't start, or another process has its name.
 pub async fn run(args: GatewayArgs) -> Result<(), CommandError> {
     let mut settings = args.settings().await?;
-    if let Some(fewer) = fit_gateway(&mut settings) {
-        tracing::info!(gateway = %settings.id, "{fewer}");
+    if let Some(shortage) = fit_gateway(&mut settings) {
+        tracing::info!(gateway = %settings.id, "{shortage}");
     }
+
     let shutdown = Shutdown::default();
     let _tasks = housekeeping(&shutdown);
     serve(settings, &shutdown, ReadyLine::print).await
@@ -34,10 +34,9 @@ pub(super) async fn serve(
     shutdown: &Shutdown,
     mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
 ) -> Result<(), CommandError> {
-    let (id, credentials) = (
-        settings.id.clone(),
-        settings.pusher_only || settings.asks_who_clients_are(),
-    );
+    let id = settings.id.clone();
+    let credentials = settings.pusher_only || settings.asks_who_clients_are();
+
     let mut tasks = JoinSet::new();
     let upkeep = Credentials {
         process: telemetry::process_name("gateway", &id),
@@ -46,6 +45,7 @@ pub(super) async fn serve(
         listener: settings.api.listener.tls.clone(),
     };
     tasks.spawn(upkeep.keep_current(Arc::clone(&shutdown.reload)));
+
     let gateway = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone())
         .await
         .map_err(failed)?;
@@ -53,6 +53,7 @@ pub(super) async fn serve(
     if !credentials {
         tracing::info!(gateway = %id, "clients are not authenticated; --client-token-… or --connect-url would do that");
     }
+
     let mut line = ReadyLine {
         ready: false,
         role: "gateway",
@@ -63,18 +64,13 @@ pub(super) async fn serve(
         goim: gateway.goim.map(|address| address.to_string()),
     };
     let readiness = gateway.readiness();
-    let report = waiting::tell(
+    let report = waiting::report_readiness(
         format!("gateway {id}"),
-        MOMENT,
+        FIRST_LINE_WITHIN,
         move || readiness.check(),
         move |ready| print(&mut line, ready),
     );
-    tasks.spawn(
-        shutdown
-            .stop
-            .clone()
-            .run_until_cancelled_owned(report)
-            .map(drop),
-    );
+    tasks.spawn(shutdown.run_until_stop(report));
+
     gateway.wait().await.map_err(failed)
 }

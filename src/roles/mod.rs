@@ -18,13 +18,13 @@ pub use standalone::run as standalone;
 use std::io::{self, Write};
 
 use serde::Serialize;
+use switchboard_api::telemetry;
 use tokio::task::JoinSet;
 
 pub use crate::cli::CommandError;
 use crate::cli::Exit;
 use crate::config::ConfigError;
 use crate::shutdown::Shutdown;
-use switchboard_api::telemetry;
 
 impl From<ConfigError> for CommandError {
     fn from(error: ConfigError) -> Self {
@@ -80,6 +80,7 @@ fn housekeeping(shutdown: &Shutdown) -> JoinSet<()> {
     telemetry::install_metrics();
     let mut tasks = JoinSet::new();
     tasks.spawn(telemetry::upkeep(shutdown.stop.clone()));
+
     let signals = shutdown.clone();
     tasks.spawn(async move {
         if let Err(error) = signals.on_signals().await {

@@ -11,12 +11,14 @@ use switchboard_runtime::net::{file_shortage, open_as_many_as_allowed};
 const INNER_NODE_FILES_MAX: usize = 4096;
 
 fn sentence(files: usize, shortages: &[String]) -> Option<String> {
-    (!shortages.is_empty()).then(|| {
-        format!(
-            "the process may open {files} files, so there can be {}",
-            shortages.join("; ")
-        )
-    })
+    if shortages.is_empty() {
+        return None;
+    }
+
+    let shortages = shortages.join("; ");
+    Some(format!(
+        "the process may open {files} files, so there can be {shortages}"
+    ))
 }
 
 /// Fits the limits of a gateway.
@@ -60,13 +62,11 @@ pub fn fit_standalone(
 
     node.api.fit(node::Settings::api_files_max(of_node));
     let mut shortages = gateway.fit(files - of_node);
-    if node.api.watches_max < gateway.api.watches_max {
-        shortages.extend(file_shortage(
-            "watches-max",
-            "watches",
-            watches,
-            node.api.watches_max,
-        ));
+    if node.api.watches_max < gateway.api.watches_max
+        && let Some(shortage) =
+            file_shortage("watches-max", "watches", watches, node.api.watches_max)
+    {
+        shortages.push(shortage);
     }
 
     sentence(files, &shortages)

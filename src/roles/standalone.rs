@@ -28,7 +28,7 @@ use crate::shutdown::Shutdown;
 const PREPARED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Interval between checks in that time.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Check whether the state has what the settings of the node put there.
 type IsPrepared = Box<dyn Fn() -> bool + Send + Sync>;
@@ -39,53 +39,54 @@ type IsPrepared = Box<dyn Fn() -> bool + Send + Sync>;
 /// When a setting is invalid, a role can't start, or the log fails.
 pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     create_secrets(&args)?;
+
     let any = SocketAddr::new(args.inner_ip(), 0).to_string();
-    let (api, peer) = (
-        Listener::bind(&any).await.map_err(failed)?,
-        Listener::bind(&any).await.map_err(failed)?,
-    );
+    let api = Listener::bind(&any).await.map_err(failed)?;
+    let peer = Listener::bind(&any).await.map_err(failed)?;
     let (mut of_node, mut of_gateway) = args.settings(peer.address()).await?;
-    if let Some(fewer) = fit_standalone(&mut of_node, &mut of_gateway) {
-        tracing::info!("{fewer}");
+    if let Some(shortage) = fit_standalone(&mut of_node, &mut of_gateway) {
+        tracing::info!("{shortage}");
     }
     let print = reporter(args, &of_gateway);
 
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
     telemetry::show_all_roles();
-    let node_ends = Shutdown {
+
+    let node_shutdown = Shutdown {
         kill: shutdown.kill.clone(),
         ..Shutdown::default()
     };
-    let gateway_ends = Shutdown {
+    let gateway_shutdown = Shutdown {
         reload: Arc::default(),
         ..shutdown.clone()
     };
-    tasks.spawn(pass_on(
+    tasks.spawn(forward_reloads(
         Arc::clone(&shutdown.reload),
-        [&node_ends, &gateway_ends].map(|it| Arc::clone(&it.reload)),
+        [&node_shutdown, &gateway_shutdown].map(|it| Arc::clone(&it.reload)),
     ));
 
     let (started, has_started) = oneshot::channel();
-    let start = async |settings, stop| start_node(settings, (api, peer), stop, started).await;
+    let start = async |settings, stop| start_node(settings, api, peer, stop, started).await;
     let node = async {
-        let ended = super::directory::serve(of_node, start, &node_ends, |_, _| {}).await;
+        let ended = super::directory::serve(of_node, start, &node_shutdown, |_, _| {}).await;
         shutdown.kill.cancel();
         ended
     };
     let gateway = async {
-        let _then_the_node = node_ends.stop.clone().drop_guard();
+        let _stop_node_on_return = node_shutdown.stop.clone().drop_guard();
         let may_start = tokio::select! {
             may_start = wait_for_node(has_started) => may_start,
             () = shutdown.stop.cancelled() => false,
             () = shutdown.kill.cancelled() => false,
         };
         if may_start {
-            super::gateway::serve(of_gateway, &gateway_ends, print).await
+            super::gateway::serve(of_gateway, &gateway_shutdown, print).await
         } else {
             Ok(())
         }
     };
+
     let (of_node, of_gateway) = tokio::join!(node, gateway);
     of_node.and(of_gateway)
 }
@@ -105,27 +106,29 @@ fn create_secrets(args: &StandaloneArgs) -> Result<(), CommandError> {
 }
 
 /// Passes each request for a reload on to both roles.
-async fn pass_on(from: Arc<Notify>, to: [Arc<Notify>; 2]) {
+async fn forward_reloads(from: Arc<Notify>, to: [Arc<Notify>; 2]) {
     loop {
         from.notified().await;
-        to.iter().for_each(|role| role.notify_one());
+        for role in &to {
+            role.notify_one();
+        }
     }
 }
 
 /// Starts the node, unless its cluster has grown.
 async fn start_node(
     settings: node::Settings,
-    (api, peer): (Listener, Listener),
+    api: Listener,
+    peer: Listener,
     stop: CancellationToken,
     started: oneshot::Sender<IsPrepared>,
 ) -> Result<Node, CommandError> {
-    let (dir, first_key) = (
-        settings.data_dir.clone(),
-        settings.first_key.as_ref().map(|key| key.hash),
-    );
+    let dir = settings.data_dir.clone();
+    let first_key = settings.first_key.as_ref().map(|key| key.hash);
     let node = Node::start_on(settings, api, peer, stop)
         .await
         .map_err(failed)?;
+
     let members = node.status().members.len();
     if members > 1 {
         return Err(failed(format!(
@@ -134,7 +137,9 @@ async fn start_node(
             dir.display()
         )));
     }
-    let (readiness, has_apps) = (node.readiness(), node.has_apps.clone());
+
+    let readiness = node.readiness();
+    let has_apps = node.has_apps.clone();
     let is_stored =
         move |key: Option<&KeyHash>| key.is_none_or(|key| readiness.knows_first_key(key));
     // The receiver is gone if the process ends already.
@@ -150,9 +155,10 @@ async fn wait_for_node(has_started: oneshot::Receiver<IsPrepared>) -> bool {
     let Ok(is_prepared) = has_started.await else {
         return false;
     };
+
     let deadline = Deadline::after(PREPARED_WITHIN);
     while !is_prepared() && !deadline.has_passed() {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     true
 }
@@ -165,6 +171,7 @@ fn reporter(
     let tls = gateway.api.listener.tls.clone();
     let is_new = !is_data_dir(&standalone_node_dir(&args.data_dir()));
     let mut unprinted = Some(args);
+
     move |line, ready| {
         if let Some(args) = unprinted.take() {
             let secure = if tls.is_some() { "s" } else { "" };
@@ -176,6 +183,7 @@ fn reporter(
             );
             print_line(&introduction(&args, &api, &clients, is_new));
         }
+
         line.role = "standalone";
         line.print(ready);
     }
@@ -208,6 +216,7 @@ fn introduction(args: &StandaloneArgs, api: &str, clients: &str, is_new: bool) -
             secret_file,
         }),
     };
+
     format!(
         "Clients  {clients}\nAPI      {api}\nSecrets  {}\n\nTry, as a user who may read the secrets:\n  {}\n",
         whole(&args.data_dir()).display(),

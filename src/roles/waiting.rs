@@ -1,12 +1,13 @@
 //! Reports of a process about its readiness: lines on stdout for programs, log lines for people.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 /// Longest wait for the first line on stdout. In a healthy cluster a process is ready earlier, so
 /// its first line is its only one.
-pub(super) const MOMENT: Duration = Duration::from_millis(500);
+pub(super) const FIRST_LINE_WITHIN: Duration = Duration::from_millis(500);
 
 /// Minimum length of a wait that is logged. An election takes less, and by then the process has
 /// tried every address.
@@ -15,33 +16,37 @@ const LOGGED_AFTER: Duration = Duration::from_secs(2);
 /// Shortest interval between two log lines about waits, even if waits end and begin again.
 const LOGGED_EVERY: Duration = Duration::from_secs(30);
 
-/// Interval between checks, before and after the process was ready for the first time.
-const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
+/// Interval between checks. It is short until the process is ready for the first time.
+pub(super) fn check_interval(was_ready: bool) -> Duration {
+    Duration::from_millis(if was_ready { 250 } else { 20 })
+}
 
 /// Checks the readiness of a process until dropped.
 ///
 /// `print` is called with `true` when the process is ready for the first time. If that takes longer
 /// than `first_within`, `print` is called with `false` first. Whenever the process is not ready for
 /// longer, the log gives the reason.
-pub(super) async fn tell(
+pub(super) async fn report_readiness<E: Display>(
     process: String,
     first_within: Duration,
-    check: impl Fn() -> Result<(), String>,
+    check: impl Fn() -> Result<(), E>,
     mut print: impl FnMut(bool),
 ) {
     let began = Instant::now();
     let mut printed = None;
     let mut waits = WaitLog::default();
+
     loop {
-        let ready = check();
+        let ready = check().map_err(|why| why.to_string());
         let is_ready = ready.is_ok();
-        if (is_ready && printed != Some(true))
-            || (printed.is_none() && began.elapsed() >= first_within)
-        {
+        let is_first_ready = is_ready && printed != Some(true);
+        let is_first_line_due = printed.is_none() && began.elapsed() >= first_within;
+        if is_first_ready || is_first_line_due {
             print(is_ready);
             printed = Some(is_ready);
         }
-        match waits.look(Instant::now(), is_ready) {
+
+        match waits.update(Instant::now(), is_ready) {
             Some(WaitEvent::Waits) => {
                 let why = ready.err().unwrap_or_default();
                 tracing::warn!("{process} is not ready: {why}");
@@ -51,12 +56,8 @@ pub(super) async fn tell(
             }
             None => {}
         }
-        sleep(if printed == Some(true) {
-            LOOK_EVERY.1
-        } else {
-            LOOK_EVERY.0
-        })
-        .await;
+
+        sleep(check_interval(printed == Some(true))).await;
     }
 }
 
@@ -80,12 +81,13 @@ struct WaitLog {
 }
 
 impl WaitLog {
-    fn look(&mut self, now: Instant, is_ready: bool) -> Option<WaitEvent> {
+    fn update(&mut self, now: Instant, is_ready: bool) -> Option<WaitEvent> {
         if is_ready {
-            let since = self.since.take();
-            return std::mem::take(&mut self.is_open)
-                .then(|| WaitEvent::Ready(now - since.unwrap_or(now)));
+            let since = self.since.take().unwrap_or(now);
+            let was_open = std::mem::take(&mut self.is_open);
+            return was_open.then(|| WaitEvent::Ready(now - since));
         }
+
         let since = *self.since.get_or_insert(now);
         let is_due = now - since >= LOGGED_AFTER
             && self
@@ -94,6 +96,7 @@ impl WaitLog {
         if !is_due {
             return None;
         }
+
         self.logged = Some(now);
         self.is_open = true;
         Some(WaitEvent::Waits)
@@ -123,7 +126,12 @@ mod tests {
         let print = |ready| lines.borrow_mut().push((began.elapsed().as_secs(), ready));
         let end = Duration::from_secs(60);
         Deadline::after(end)
-            .limit(tell(String::from("a test"), first_within, check, print))
+            .limit(report_readiness(
+                String::from("a test"),
+                first_within,
+                check,
+                print,
+            ))
             .await
             .expect_err("it goes on");
         lines.into_inner()
@@ -131,29 +139,36 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_process_that_is_soon_ready_prints_one_line_and_a_later_one_two() {
-        assert_eq!(printed(MOMENT / 2, MOMENT).await, [(0, true)]);
         assert_eq!(
-            printed(Duration::from_secs(7), MOMENT).await,
+            printed(FIRST_LINE_WITHIN / 2, FIRST_LINE_WITHIN).await,
+            [(0, true)]
+        );
+        assert_eq!(
+            printed(Duration::from_secs(7), FIRST_LINE_WITHIN).await,
             [(0, false), (7, true)]
         );
         assert_eq!(
-            printed(MOMENT / 2, Duration::ZERO).await,
+            printed(FIRST_LINE_WITHIN / 2, Duration::ZERO).await,
             [(0, false), (0, true)]
         );
-        assert_eq!(printed(Duration::from_secs(90), MOMENT).await, [(0, false)]);
+        assert_eq!(
+            printed(Duration::from_secs(90), FIRST_LINE_WITHIN).await,
+            [(0, false)]
+        );
     }
 
     /// Log lines that are due, with their seconds, for a process that is ready according to
     /// `is_ready`.
     fn lines(seconds: u64, is_ready: impl Fn(u64) -> bool) -> Vec<(u64, WaitEvent)> {
-        let (mut log, began) = (WaitLog::default(), Instant::now());
-        let look = |second| {
+        let mut log = WaitLog::default();
+        let began = Instant::now();
+        let update = |second| {
             Some((
                 second,
-                log.look(began + Duration::from_secs(second), is_ready(second))?,
+                log.update(began + Duration::from_secs(second), is_ready(second))?,
             ))
         };
-        (0..seconds).filter_map(look).collect()
+        (0..seconds).filter_map(update).collect()
     }
 
     #[test]

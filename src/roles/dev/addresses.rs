@@ -8,8 +8,8 @@ use serde_json::json;
 use switchboard_directory::App;
 
 use super::app;
-use super::child::Listeners;
 use super::cluster::Cluster;
+use super::protocol::Listeners;
 use super::supervisor::ProcessHandle;
 use crate::cli::CommandError;
 use crate::roles::dev_credentials::DevCredentials;
@@ -50,6 +50,7 @@ impl Addresses {
         let mut table = Table::new();
         table.load_style(comfy_table::presets::UTF8_FULL_CONDENSED);
         table.set_header(["process", "clients (WebSocket)", "api (HTTP)", "peer"]);
+
         let scheme = if is_secure { "wss" } else { "ws" };
         let nodes = self.directories.iter().map(|process| ("node", process));
         let gateways = self.gateways.iter().map(|process| ("gateway", process));
@@ -66,6 +67,7 @@ impl Addresses {
             ]);
         }
         print_line(&table.to_string());
+
         print_line(&match data_dir {
             Some(kept) => format!("The state is kept in {}.", kept.display()),
             None => String::from("The state is temporary; --data-dir DIR keeps it."),
@@ -78,13 +80,10 @@ impl Addresses {
         });
         let web = if is_secure { "https" } else { "http" };
         print_line(&format!("Console: {web}://{}/", self.directories[0].api));
-        if let (
-            Some(app),
-            Some(Listeners {
-                clients: Some(clients),
-                ..
-            }),
-        ) = (&self.app, self.gateways.first())
+
+        if let Some(app) = &self.app
+            && let Some(gateway) = self.gateways.first()
+            && let Some(clients) = &gateway.clients
         {
             print_line(&app::snippets(app, clients, is_secure));
         }
@@ -99,13 +98,13 @@ impl Addresses {
         let (Some(first), Some(last)) = (self.gateways.first(), self.gateways.last()) else {
             return Ok(String::new());
         };
-        let (clients, node) = (
-            first.clients.as_deref().unwrap_or_default(),
-            &self.directories[0].api,
-        );
+
+        let clients = first.clients.as_deref().unwrap_or_default();
+        let node = &self.directories[0].api;
         if let Some(credentials) = credentials {
             return credentials.commands(clients, &last.api, node);
         }
+
         let body = r#"{"event":"hello","data":"from afar"}"#;
         Ok(format!(
             "\nTry, each in a terminal of its own:\n  \

@@ -21,6 +21,7 @@ pub(super) fn or_default(
     let ConfiguredApps::None = apps else {
         return apps;
     };
+
     let mut app = App::new(ID, KEY, secret.unwrap_or(SECRET), clock::wall_ms());
     app.settings.client_events = true;
     app.settings.clients_without_token = !authenticates_clients;
@@ -51,6 +52,7 @@ pub(super) fn snippets(app: &App, clients: &str, is_secure: bool) -> String {
     };
     let (host, port) = clients.rsplit_once(':').expect("an address has a port");
     let port_option = if is_secure { "wssPort" } else { "wsPort" };
+
     format!(
         "\nPusher app {id}, for pusher-js and for a server library:\n  \
          new Pusher('{key}', {{ wsHost: '{host}', {port_option}: {port}, forceTLS: {is_secure}, \

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use switchboard_runtime::secrets::random_text;
 use tokio::time::Instant;
 
-use super::cluster::PATIENCE_MS;
+use super::cluster::API_TIMEOUT_MS;
 use super::playground::Playground;
 
 /// Users of the two chats.
@@ -48,14 +48,16 @@ pub(super) async fn push(
     let path = format!("/v1/users/{}/push", USERS[to as usize]);
     let push = json!({
         "event": "chat", "data": data, "devices": [device],
-        "ack": "client", "timeout_ms": PATIENCE_MS, "ttl_ms": TTL_MS,
+        "ack": "client", "timeout_ms": API_TIMEOUT_MS, "ttl_ms": TTL_MS,
     });
+
     // The push is repeated if the process that takes it is killed, or the nodes are electing.
     let mut headers = HeaderMap::new();
     headers.insert(
         "idempotency-key",
         HeaderValue::from_str(&random_text()).expect("the text is ASCII"),
     );
+
     let asked = playground.at(Instant::now());
     let cluster = &playground.cluster;
     let mut answer = cluster
@@ -68,5 +70,6 @@ pub(super) async fn push(
                 .await;
         }
     }
+
     Json(json!({ "asked": asked, "at": playground.at(Instant::now()), "answer": answer.body }))
 }

@@ -13,10 +13,10 @@ use switchboard_runtime::net::http::{Client, ClientError};
 use super::supervisor::ProcessHandle;
 
 /// Longest wait of the API for a majority, or for the receiver of a message, in milliseconds.
-pub(super) const PATIENCE_MS: u64 = 2000;
+pub(super) const API_TIMEOUT_MS: u64 = 2000;
 
 /// Longest wait for an answer of the API.
-pub(super) const WITHIN: Duration = Duration::from_millis(2 * PATIENCE_MS);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(2 * API_TIMEOUT_MS);
 
 /// Nodes and gateways.
 #[derive(Debug, Clone)]
@@ -33,6 +33,20 @@ pub(super) struct Answer {
     pub(super) body: Value,
 }
 
+/// Answer of the API without success.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct ApiRefusal {
+    message: String,
+}
+
+/// Directory node that calls itself the leader.
+#[derive(Debug)]
+pub(super) struct Leader {
+    pub(super) id: String,
+    pub(super) term: u64,
+}
+
 impl Cluster {
     pub(super) fn new(nodes: Vec<ProcessHandle>, gateways: Vec<ProcessHandle>) -> Self {
         Self {
@@ -45,10 +59,10 @@ impl Cluster {
     /// Checks all processes, so that the printed commands work immediately. The error is that of
     /// the first process that is not ready.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.nodes
-            .iter()
-            .chain(&self.gateways)
-            .try_for_each(ProcessHandle::check)
+        for process in self.nodes.iter().chain(&self.gateways) {
+            process.check()?;
+        }
+        Ok(())
     }
 
     /// Number of nodes whose process runs.
@@ -77,7 +91,7 @@ impl Cluster {
         headers: HeaderMap,
         body: &Value,
     ) -> Answer {
-        let processes = Failover::new(self.by_fitness());
+        let processes = Failover::new(self.ready_first());
         let attempt = |process| {
             self.ask(process, method.clone(), path, headers.clone(), body)
                 .map(until_success)
@@ -88,6 +102,7 @@ impl Cluster {
         if let Some(answer) = answer {
             return answer;
         }
+
         let why = errors.pop().map_or_else(
             || String::from("no process of the cluster runs"),
             |error| error.to_string(),
@@ -99,8 +114,8 @@ impl Cluster {
         }
     }
 
-    /// Id and term of a running node that calls itself the leader.
-    pub(super) async fn leader(&self) -> Option<(String, u64)> {
+    /// Asks the running nodes for the leader.
+    pub(super) async fn leader(&self) -> Option<Leader> {
         let running = self.nodes.iter().filter(|node| node.status().is_running());
         let ask = |node| {
             self.ask(
@@ -112,13 +127,17 @@ impl Cluster {
             )
         };
         let mut answers: FuturesUnordered<_> = running.map(ask).collect();
+
         // A leader answers at once, while a follower first asks its leader.
         while let Some(answer) = answers.next().await {
             let Ok(Answer { body, .. }) = answer else {
                 continue;
             };
             if body["node"].is_u64() && body["node"] == body["leader"] {
-                return Some((body["node"].to_string(), body["term"].as_u64()?));
+                return Some(Leader {
+                    id: body["node"].to_string(),
+                    term: body["term"].as_u64()?,
+                });
             }
         }
         None
@@ -126,7 +145,7 @@ impl Cluster {
 
     /// Running processes, the ready ones first. Among the others gateways come first, because a
     /// node that has started without a majority has no view of the connections.
-    fn by_fitness(&self) -> Vec<&ProcessHandle> {
+    fn ready_first(&self) -> Vec<&ProcessHandle> {
         let ready = self
             .nodes
             .iter()
@@ -153,9 +172,10 @@ impl Cluster {
         } else {
             Bytes::from(body.to_string())
         };
+
         let answer = self
             .http
-            .request(method, &url, headers, body, WITHIN)
+            .request(method, &url, headers, body, ANSWER_TIMEOUT)
             .await?;
         Ok(Answer {
             status: answer.status,
@@ -166,12 +186,14 @@ impl Cluster {
 
 impl Answer {
     /// Body of a success, or the message of an error.
-    pub(super) fn success(self) -> Result<Value, String> {
+    pub(super) fn success(self) -> Result<Value, ApiRefusal> {
         if self.status.is_success() {
             return Ok(self.body);
         }
-        Err(self.body["error"]["message"]
+
+        let message = self.body["error"]["message"]
             .as_str()
-            .map_or_else(|| self.status.to_string(), str::to_owned))
+            .map_or_else(|| self.status.to_string(), str::to_owned);
+        Err(ApiRefusal { message })
     }
 }

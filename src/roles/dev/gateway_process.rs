@@ -6,8 +6,8 @@ use switchboard_runtime::net::tls::PeerName;
 use tokio_util::sync::CancellationToken;
 
 use super::CLUSTER;
-use super::child::{self, Order};
 use super::ports::listen_error;
+use super::protocol::{ProcessSpec, report_readiness};
 use crate::cli::CommandError;
 use crate::config::DevArgs;
 use crate::roles::dev_credentials::DevCredentials;
@@ -17,7 +17,7 @@ use crate::shutdown::Shutdown;
 /// Runs the gateway until the shutdown.
 pub(super) async fn serve(
     args: &DevArgs,
-    order: Order,
+    spec: ProcessSpec,
     shutdown: &Shutdown,
 ) -> Result<(), CommandError> {
     // A service manager signals all processes, and the parent asks as well. Both together must not
@@ -27,36 +27,39 @@ pub(super) async fn serve(
         ..shutdown.clone()
     };
     let mut tasks = housekeeping(&signals);
-    let settings = settings(args, order).await?;
+
+    let settings = settings(args, spec).await?;
     let started = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone()).await;
     let gateway = started.map_err(|error| match error {
         StartError::Listen(error) => listen_error(&error),
         StartError::Setting(why) => failed(why),
     })?;
+
     let readiness = gateway.readiness();
-    tasks.spawn(child::report(move || readiness.check()));
+    tasks.spawn(report_readiness(move || readiness.check()));
     gateway.wait().await.map_err(failed)
 }
 
-async fn settings(args: &DevArgs, order: Order) -> Result<Settings, CommandError> {
+async fn settings(args: &DevArgs, spec: ProcessSpec) -> Result<Settings, CommandError> {
     let mut settings = args.gateways().await?;
     settings.fit(net::open_as_many_as_allowed());
-    if let Some(dir) = order.credentials {
+
+    if let Some(dir) = spec.credentials {
         let credentials = DevCredentials::in_dir(dir)?;
         settings.api = credentials.protect(settings.api);
-        settings.tokens = settings
-            .tokens
-            .map_or_else(|| credentials.tokens(), Ok)
-            .map(Some)?;
-        settings.tls = Some(credentials.of_process(PeerName::gateway(&order.addresses.id))?);
+        if settings.tokens.is_none() {
+            settings.tokens = Some(credentials.tokens()?);
+        }
+        settings.tls = Some(credentials.of_process(PeerName::gateway(&spec.addresses.id))?);
     }
+
     Ok(Settings {
-        id: order.addresses.id,
+        id: spec.addresses.id,
         cluster: CLUSTER.to_owned(),
-        directory: order.directory,
-        listen_clients: order.addresses.clients.unwrap_or_default(),
-        listen_api: order.addresses.api,
-        listen_peer: order.addresses.peer,
+        directory: spec.directory,
+        listen_clients: spec.addresses.clients.unwrap_or_default(),
+        listen_api: spec.addresses.api,
+        listen_peer: spec.addresses.peer,
         ..settings
     })
 }

@@ -17,15 +17,15 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep};
 
 use super::chat_service::USERS;
-use super::cluster::PATIENCE_MS;
+use super::cluster::API_TIMEOUT_MS;
 use super::playground::Playground;
 use super::supervisor::ProcessHandle;
 
-/// Interval between two looks at a cluster in which nothing happens.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Interval between two polls of a cluster in which nothing happens.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Shortest interval between two looks, however many clients come and go.
-const LOOK_AFTER: Duration = Duration::from_millis(30);
+/// Shortest interval between two polls, however many clients come and go.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(30);
 
 /// Maximum connections that the page lists.
 const CONNECTIONS_MAX: u32 = 100;
@@ -36,6 +36,7 @@ const ABSENT_USER: &str = "carol";
 /// Items of the stream, without an end.
 pub(super) async fn items(playground: Arc<Playground>) -> impl Stream<Item = Value> + Send {
     let actions = actions(playground.actions.subscribe());
+
     // The watch starts before the first item, so that it has the connections of the page.
     let known = playground
         .cluster
@@ -45,14 +46,16 @@ pub(super) async fn items(playground: Arc<Playground>) -> impl Stream<Item = Val
     if let Some(revision) = known.body["revision"].as_u64() {
         watch = watch.after(revision);
     }
+
+    // Each action and each change, also one that the page does not show, starts the next polls.
     let (wake, woken) = watch::channel(());
     let events = stream::select(actions.map(Some), changes(Arc::clone(&playground), watch))
         .inspect(move |_| wake.send_replace(()))
         .filter_map(ready);
-    let processes = looks(Arc::clone(&playground), woken.clone(), processes);
+    let processes = poll_repeatedly(Arc::clone(&playground), woken.clone(), processes);
     stream::select(
         events,
-        stream::select(processes, looks(playground, woken, directory)),
+        stream::select(processes, poll_repeatedly(playground, woken, directory)),
     )
 }
 
@@ -70,34 +73,33 @@ fn actions(receiver: broadcast::Receiver<Value>) -> impl Stream<Item = Value> {
     })
 }
 
-/// Changes of the directory; `None` for those that the page does not tell.
+/// Changes of the directory; `None` for those that the page does not show.
 fn changes(playground: Arc<Playground>, watch: Watch) -> impl Stream<Item = Option<Value>> {
     stream::unfold((playground, watch), |(playground, mut watch)| async move {
         loop {
             match watch.next().await {
                 Ok(WatchItem::Change(change)) => {
-                    return Some((
-                        shown(&change, playground.at(Instant::now())),
-                        (playground, watch),
-                    ));
+                    let item = shown(&change, playground.at(Instant::now()));
+                    return Some((item, (playground, watch)));
                 }
                 Ok(_) => {}
                 // The nodes have no leader.
-                Err(_) => sleep(LOOK_EVERY).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     })
 }
 
 fn shown(change: &Change, at: f64) -> Option<Value> {
-    let is_told = match &change.kind {
+    let is_shown = match &change.kind {
         ChangeKind::ConnectionOpened | ChangeKind::ConnectionClosed => change
             .user
             .as_deref()
             .is_some_and(|user| USERS.contains(&user)),
         kind => matches!(kind, ChangeKind::GatewayUp | ChangeKind::GatewayDown),
     };
-    is_told.then(|| {
+
+    is_shown.then(|| {
         json!({
             "type": change.kind.name(), "at": at, "revision": change.revision, "gateway": change.gateway,
             "user": change.user, "connection": change.connection, "reason": change.reason,
@@ -105,47 +107,56 @@ fn shown(change: &Change, at: f64) -> Option<Value> {
     })
 }
 
-/// Results of `look`, which also returns the pause until the next one. An event ends the pause.
-fn looks<Look: Future<Output = (Value, Duration)>>(
+/// Item for the page, and the pause until the next poll.
+struct Sample {
+    item: Value,
+    pause: Duration,
+}
+
+/// Items of `sample`, which is called again after each pause. An event ends the pause.
+fn poll_repeatedly<F: Future<Output = Sample>>(
     playground: Arc<Playground>,
     woken: watch::Receiver<()>,
-    look: impl Fn(Arc<Playground>) -> Look + Copy,
+    sample: impl Fn(Arc<Playground>) -> F + Copy,
 ) -> impl Stream<Item = Value> {
     stream::unfold((woken, Duration::ZERO), move |(mut woken, pause)| {
         let playground = Arc::clone(&playground);
         async move {
             let _ = Deadline::after(pause).limit(woken.changed()).await;
-            sleep(LOOK_AFTER).await;
+            sleep(POLL_INTERVAL_MIN).await;
             woken.mark_unchanged();
-            let (item, pause) = look(playground).await;
+
+            let Sample { item, pause } = sample(playground).await;
             Some((item, (woken, pause)))
         }
     })
 }
 
 /// State of all processes, and the leader.
-async fn processes(playground: Arc<Playground>) -> (Value, Duration) {
+async fn processes(playground: Arc<Playground>) -> Sample {
     let Playground { cluster, lease, .. } = &*playground;
     let asked = playground.at(Instant::now());
-    let (leader, term) = cluster.leader().await.unzip();
+    let leader = cluster.leader().await;
+    let term = leader.as_ref().map(|leader| leader.term);
+    let leader = leader.map(|leader| leader.id);
     let is_electing = leader.is_none() && cluster.has_majority();
+
     let list = |processes: &[ProcessHandle]| processes.iter().map(process).collect::<Vec<_>>();
     let item = json!({
         "type": "processes", "asked": asked, "at": playground.at(Instant::now()), "lease_ms": lease.as_millis(),
         "nodes": list(&cluster.nodes), "gateways": list(&cluster.gateways), "leader": leader, "term": term,
     });
-    (
-        item,
-        if is_electing {
-            Duration::ZERO
-        } else {
-            LOOK_EVERY
-        },
-    )
+    let pause = if is_electing {
+        Duration::ZERO
+    } else {
+        POLL_INTERVAL
+    };
+    Sample { item, pause }
 }
 
 fn process(process: &ProcessHandle) -> Value {
-    let (addresses, status) = (&process.addresses, process.status());
+    let addresses = &process.addresses;
+    let status = process.status();
     json!({
         "id": addresses.id, "api": addresses.api, "clients": addresses.clients,
         "state": status.state, "pid": status.pid, "is_ready": status.is_ready(),
@@ -153,24 +164,20 @@ fn process(process: &ProcessHandle) -> Value {
 }
 
 /// Linearizable reads of the directory: a lookup, the sessions and the connections.
-async fn directory(playground: Arc<Playground>) -> (Value, Duration) {
+async fn directory(playground: Arc<Playground>) -> Sample {
     let cluster = &playground.cluster;
     let asked = playground.at(Instant::now());
-    let paths = [
-        format!("/v1/users/{ABSENT_USER}?timeout_ms={PATIENCE_MS}"),
-        format!("/v1/gateways?timeout_ms={PATIENCE_MS}"),
-        format!("/v1/connections?timeout_ms={PATIENCE_MS}&limit={CONNECTIONS_MAX}"),
-    ];
+    let lookup = format!("/v1/users/{ABSENT_USER}?timeout_ms={API_TIMEOUT_MS}");
+    let sessions = format!("/v1/gateways?timeout_ms={API_TIMEOUT_MS}");
+    let list = format!("/v1/connections?timeout_ms={API_TIMEOUT_MS}&limit={CONNECTIONS_MAX}");
     let (lookup, sessions, list) = tokio::join!(
-        cluster.get(&paths[0]),
-        cluster.get(&paths[1]),
-        cluster.get(&paths[2])
+        cluster.get(&lookup),
+        cluster.get(&sessions),
+        cluster.get(&list)
     );
-    let contents = sessions
-        .success()
-        .ok()
-        .zip(list.success().ok())
-        .map(|(sessions, list)| {
+
+    let contents = match (sessions.success(), list.success()) {
+        (Ok(sessions), Ok(list)) => {
             // Read after the sessions, so that it is no older than their revision.
             let ready = cluster
                 .gateways
@@ -181,7 +188,10 @@ async fn directory(playground: Arc<Playground>) -> (Value, Duration) {
                 "ready": ready.map(|gateway| &gateway.addresses.id).collect::<Vec<_>>(),
                 "connections": list["connections"], "has_more": !list["next_cursor"].is_null(),
             })
-        });
+        }
+        _ => Value::Null,
+    };
+
     let item = json!({
         "type": "directory", "asked": asked, "at": playground.at(Instant::now()), "contents": contents,
         "lookup": {
@@ -189,5 +199,8 @@ async fn directory(playground: Arc<Playground>) -> (Value, Duration) {
             "online": lookup.body["online"], "revision": lookup.body["revision"],
         },
     });
-    (item, LOOK_EVERY)
+    Sample {
+        item,
+        pause: POLL_INTERVAL,
+    }
 }

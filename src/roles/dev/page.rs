@@ -93,26 +93,25 @@ pub(super) fn content_security_policy(sockets: &[String]) -> String {
 /// Routes of all files, with this policy.
 pub(super) fn routes(policy: &str) -> Router {
     let policy = HeaderValue::from_str(policy).expect("addresses are ASCII text");
-    FILES
-        .into_iter()
-        .fold(Router::new(), |router, (path, media_type, text)| {
-            let headers: [(HeaderName, HeaderValue); 5] = [
-                (header::CONTENT_TYPE, HeaderValue::from_static(media_type)),
-                (header::CONTENT_SECURITY_POLICY, policy.clone()),
-                (
-                    header::X_CONTENT_TYPE_OPTIONS,
-                    HeaderValue::from_static("nosniff"),
-                ),
-                (
-                    header::REFERRER_POLICY,
-                    HeaderValue::from_static("no-referrer"),
-                ),
-                // A newer release may answer at the same address.
-                (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
-            ];
-            router.route(
-                path,
-                get(move || async move { (headers, text).into_response() }),
-            )
-        })
+
+    let mut router = Router::new();
+    for (path, media_type, text) in FILES {
+        let headers: [(HeaderName, HeaderValue); 5] = [
+            (header::CONTENT_TYPE, HeaderValue::from_static(media_type)),
+            (header::CONTENT_SECURITY_POLICY, policy.clone()),
+            (
+                header::X_CONTENT_TYPE_OPTIONS,
+                HeaderValue::from_static("nosniff"),
+            ),
+            (
+                header::REFERRER_POLICY,
+                HeaderValue::from_static("no-referrer"),
+            ),
+            // A newer release may answer at the same address.
+            (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+        ];
+        let handler = move || async move { (headers, text).into_response() };
+        router = router.route(path, get(handler));
+    }
+    router
 }

@@ -1,12 +1,12 @@
 //! Protection of the playground against other web pages, which a browser lets send requests to
 //! loopback addresses.
 
+use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::Response;
-
-use super::playground::refusal;
+use axum::response::{IntoResponse, Response};
+use serde_json::json;
 
 /// Refuses requests of other pages.
 ///
@@ -17,6 +17,11 @@ pub(super) async fn check(State(port): State<u16>, request: Request, next: Next)
         Some((status, why)) => refusal(status, why),
         None => next.run(request).await,
     }
+}
+
+/// Answer without success, for the page to show.
+pub(super) fn refusal(status: StatusCode, why: &str) -> Response {
+    (status, Json(json!({ "error": why }))).into_response()
 }
 
 fn why_refused(
@@ -32,6 +37,7 @@ fn why_refused(
     let own = ["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}"));
     let host = text(header::HOST).unwrap_or_default().to_ascii_lowercase();
     let is_from_here = text(header::ORIGIN).is_none_or(|origin| origin == format!("http://{host}"));
+
     if !own.contains(&host) {
         Some((
             StatusCode::FORBIDDEN,

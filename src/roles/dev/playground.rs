@@ -13,7 +13,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Router};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -26,8 +26,9 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::{Cluster, WITHIN};
-use super::supervisor::{ProcessAction, ProcessHandle};
+use super::cluster::{ANSWER_TIMEOUT, ApiRefusal, Cluster};
+use super::page_access::refusal;
+use super::supervisor::{ProcessAction, ProcessError, ProcessHandle};
 use super::{chat_service, live_view, page, page_access};
 use crate::cli::CommandError;
 use crate::config::{DevArgs, Ports};
@@ -54,12 +55,24 @@ pub(super) struct Playground {
     /// Pressed buttons, for all open pages.
     pub(super) actions: broadcast::Sender<Value>,
     pub(super) lease: Duration,
-    /// Start of the playground, and its time since 1970.
-    began: (Instant, Duration),
+    began: Instant,
+    /// Time from 1970 to that moment.
+    began_since_1970: Duration,
+}
+
+/// Reason why a button had no effect.
+#[derive(Debug, thiserror::Error)]
+enum ActionError {
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+    #[error(transparent)]
+    Api(#[from] ApiRefusal),
+    #[error("a node can be killed and started")]
+    NotForNodes,
 }
 
 /// Reason why a page of this origin can't have clients at these gateways; `None` if it can.
-pub(super) fn obstacle(
+pub(super) fn why_unavailable(
     args: &DevArgs,
     settings: &gateway::Settings,
     origin: &str,
@@ -97,16 +110,17 @@ impl Playground {
             .map(|node| &*node.addresses.api)
             .collect();
         let nodes = Client::builder(&apis.join(","))
-            .wait_at_most(WITHIN)
+            .wait_at_most(ANSWER_TIMEOUT)
             .build()
             .map_err(failed)?;
-        let began = (Instant::now(), Duration::from_millis(clock::wall_ms()));
+
         Ok(Self {
             cluster,
             nodes,
             actions: broadcast::channel(ACTIONS_MAX).0,
             lease,
-            began,
+            began: Instant::now(),
+            began_since_1970: Duration::from_millis(clock::wall_ms()),
         })
     }
 
@@ -118,6 +132,7 @@ impl Playground {
             process: Arc::from("playground"),
             ..ServeLimits::default()
         };
+
         let clients = self
             .cluster
             .gateways
@@ -125,6 +140,7 @@ impl Playground {
             .filter_map(|gateway| gateway.addresses.clients.as_ref());
         let sockets = clients.map(|address| format!("ws://{address}"));
         let policy = page::content_security_policy(&sockets.collect::<Vec<_>>());
+
         let routes = Router::new()
             .route("/live", get(live))
             .route("/messages", post(chat_service::push))
@@ -139,8 +155,8 @@ impl Playground {
     /// Position of a moment on the time scale of the page: milliseconds since 1970, by a clock that
     /// never jumps.
     pub(super) fn at(&self, moment: Instant) -> f64 {
-        let (began, since_1970) = self.began;
-        (since_1970 + moment.saturating_duration_since(began)).as_secs_f64() * 1000.0
+        let since_1970 = self.began_since_1970 + moment.saturating_duration_since(self.began);
+        since_1970.as_secs_f64() * 1000.0
     }
 
     /// Acts on a process. Returns the moment when the action took effect.
@@ -149,10 +165,10 @@ impl Playground {
         role: Role,
         process: &ProcessHandle,
         action: Action,
-    ) -> Result<Instant, String> {
+    ) -> Result<Instant, ActionError> {
         match (role, action) {
-            (_, Action::Kill) => process.act(ProcessAction::Kill).await,
-            (Role::Gateways, Action::Freeze) => process.act(ProcessAction::Freeze).await,
+            (_, Action::Kill) => Ok(process.act(ProcessAction::Kill).await?),
+            (Role::Gateways, Action::Freeze) => Ok(process.act(ProcessAction::Freeze).await?),
             (Role::Gateways, Action::Drain) => {
                 // All clients leave at once, because there are two.
                 let plan = json!({ "rate_per_s": 0, "jitter_ms": 0, "deadline_ms": 15_000 });
@@ -162,10 +178,8 @@ impl Playground {
                 self.change_drain(process, Method::DELETE, &Value::Null)
                     .await
             }
-            (_, Action::Start) => process.act(ProcessAction::Start).await,
-            (Role::Nodes, Action::Freeze | Action::Drain) => {
-                Err(String::from("a node can be killed and started"))
-            }
+            (_, Action::Start) => Ok(process.act(ProcessAction::Start).await?),
+            (Role::Nodes, Action::Freeze | Action::Drain) => Err(ActionError::NotForNodes),
         }
     }
 
@@ -174,16 +188,12 @@ impl Playground {
         gateway: &ProcessHandle,
         method: Method,
         plan: &Value,
-    ) -> Result<Instant, String> {
-        let (began, path) = (
-            Instant::now(),
-            format!("/v1/gateways/{}/drain", gateway.addresses.id),
-        );
-        self.cluster
-            .request(method, &path, HeaderMap::new(), plan)
-            .await
-            .success()
-            .map(|_| began)
+    ) -> Result<Instant, ActionError> {
+        let began = Instant::now();
+        let path = format!("/v1/gateways/{}/drain", gateway.addresses.id);
+        let answer = self.cluster.request(method, &path, HeaderMap::new(), plan);
+        answer.await.success()?;
+        Ok(began)
     }
 }
 
@@ -232,20 +242,17 @@ async fn act(
             &format!("there is no process {id:?}"),
         )
     })?;
+
     let was = process.status().state;
     let moment = playground
         .act(role, process, action)
         .await
-        .map_err(|why| refusal(StatusCode::CONFLICT, &why))?;
+        .map_err(|why| refusal(StatusCode::CONFLICT, &why.to_string()))?;
+
     // Nobody may be listening.
     let _ = playground.actions.send(json!({
         "type": "action", "at": playground.at(moment), "role": role, "id": id, "action": action, "was": was,
         "nodes_running": cluster.nodes_running(), "nodes": cluster.nodes.len(),
     }));
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// Answer without success, for the page to show.
-pub(super) fn refusal(status: StatusCode, why: &str) -> Response {
-    (status, Json(json!({ "error": why }))).into_response()
 }

@@ -30,16 +30,15 @@ impl Reservations {
 
     /// Reserves the `fixed` port or a free one, and returns its address.
     pub(super) fn reserve(&mut self, fixed: u16) -> Result<String, CommandError> {
-        let wanted = SocketAddr::from((
-            Ipv4Addr::LOCALHOST,
-            if self.ports == Ports::Auto { 0 } else { fixed },
-        ));
+        let port = if self.ports == Ports::Auto { 0 } else { fixed };
+        let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let (socket, address) = bind(wanted).map_err(|error| {
             listen_error(&io::Error::new(
                 error.kind(),
                 format!("can't listen on {wanted}: {error}"),
             ))
         })?;
+
         self.sockets.push(socket);
         Ok(address.to_string())
     }

@@ -1,7 +1,7 @@
 //! Supervision of the child processes of a development cluster.
 
 use std::io;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
@@ -10,9 +10,10 @@ use switchboard_deadline::Deadline;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinError;
 use tokio::time::Instant;
 
-use super::child::{CLOSE, Listeners, ORDER, Order, Report, STOP};
+use super::protocol::{CLOSE, Listeners, ProcessSpec, Report, SPEC_VARIABLE, STOP};
 use crate::cli::CommandError;
 use crate::roles::failed;
 use crate::shutdown::Shutdown;
@@ -43,7 +44,7 @@ pub(super) struct ProcessStatus {
     pub(super) state: ProcessState,
     pub(super) pid: Option<u32>,
     /// Reason why the process is not ready for traffic.
-    obstacle: Option<String>,
+    why_not_ready: Option<String>,
 }
 
 impl ProcessStatus {
@@ -52,7 +53,7 @@ impl ProcessStatus {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.is_running() && self.obstacle.is_none()
+        self.is_running() && self.why_not_ready.is_none()
     }
 }
 
@@ -67,8 +68,32 @@ pub(super) enum ProcessAction {
     Start,
 }
 
-/// Request for an action. The answer is the moment when it took effect, or the reason against it.
-type ActionRequest = (ProcessAction, oneshot::Sender<Result<Instant, String>>);
+/// Reason why a process can't go on, or why an action on it failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProcessError {
+    /// Text of a [`Report::Failed`].
+    #[error("{0}")]
+    Reported(String),
+    #[error("a process of the cluster has ended: {exit}")]
+    EndedAtStart { exit: String },
+    #[error("the process of {name} has ended: {status}")]
+    Exited { name: String, status: ExitStatus },
+    #[error("{name} is not running")]
+    NotRunning { name: String },
+    #[error("the cluster is ending")]
+    ClusterEnding,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Supervisor(#[from] JoinError),
+}
+
+/// Request for an action.
+struct ActionRequest {
+    action: ProcessAction,
+    /// Moment when the action took effect.
+    answer: oneshot::Sender<Result<Instant, ProcessError>>,
+}
 
 /// Access to a process.
 #[derive(Debug, Clone)]
@@ -86,25 +111,23 @@ impl ProcessHandle {
     /// Checks whether the process is ready. One that was killed on purpose is no obstacle.
     pub(super) fn check(&self) -> Result<(), String> {
         let status = self.status.borrow();
-        status
-            .obstacle
-            .clone()
-            .filter(|_| status.is_running())
-            .map_or(Ok(()), Err)
+        match &status.why_not_ready {
+            Some(why) if status.is_running() => Err(why.clone()),
+            _ => Ok(()),
+        }
     }
 
     /// Acts on the process. Returns the moment when the action took effect.
     ///
     /// # Errors
     /// The reason why that is not possible.
-    pub(super) async fn act(&self, action: ProcessAction) -> Result<Instant, String> {
-        let ending = || String::from("the cluster is ending");
+    pub(super) async fn act(&self, action: ProcessAction) -> Result<Instant, ProcessError> {
         let (answer, answered) = oneshot::channel();
         self.requests
-            .send((action, answer))
+            .send(ActionRequest { action, answer })
             .await
-            .map_err(|_| ending())?;
-        answered.await.map_err(|_| ending())?
+            .map_err(|_| ProcessError::ClusterEnding)?;
+        answered.await.map_err(|_| ProcessError::ClusterEnding)?
     }
 }
 
@@ -116,14 +139,14 @@ struct RunningProcess {
 }
 
 impl RunningProcess {
-    fn spawn(order: &Order) -> io::Result<Self> {
+    fn spawn(spec: &ProcessSpec) -> io::Result<Self> {
         let mut arguments = std::env::args_os();
         let mut child = Command::new(OWN_PROGRAM)
             .arg0(arguments.next().unwrap_or_else(|| OWN_PROGRAM.into()))
             .args(arguments)
             .env(
-                ORDER,
-                serde_json::to_string(order).expect("an order has a JSON form"),
+                SPEC_VARIABLE,
+                serde_json::to_string(spec).expect("a specification has a JSON form"),
             )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -132,6 +155,7 @@ impl RunningProcess {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
+
         let requests = child.stdin.take().expect("it is piped");
         let reports = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         Ok(Self {
@@ -151,14 +175,13 @@ impl RunningProcess {
         None
     }
 
-    async fn listening(&mut self) -> Result<(), String> {
+    async fn listening(&mut self) -> Result<(), ProcessError> {
         match self.next_report().await {
             Some(Report::Listening) => Ok(()),
-            Some(Report::Failed(why)) => Err(why),
-            _ => Err(format!(
-                "a process of the cluster has ended: {}",
-                self.exit().await
-            )),
+            Some(Report::Failed(why)) => Err(ProcessError::Reported(why)),
+            _ => Err(ProcessError::EndedAtStart {
+                exit: self.exit().await,
+            }),
         }
     }
 
@@ -186,6 +209,7 @@ impl RunningProcess {
     /// wake it up if the parent dies.
     async fn freeze(&self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
+
         let options = WaitIdOptions::STOPPED
             | WaitIdOptions::EXITED
             | WaitIdOptions::NOHANG
@@ -200,7 +224,7 @@ impl RunningProcess {
 
 /// Supervisor of one node or gateway. Dropping it kills the process.
 pub(super) struct Supervisor {
-    order: Order,
+    spec: ProcessSpec,
     process: Option<RunningProcess>,
     thaw_at: Option<Instant>,
     status: watch::Sender<ProcessStatus>,
@@ -208,37 +232,37 @@ pub(super) struct Supervisor {
 }
 
 /// Starts a process, and waits until it listens.
-pub(super) async fn start(order: Order) -> Result<(ProcessHandle, Supervisor), CommandError> {
-    let mut process = RunningProcess::spawn(&order).map_err(failed)?;
+pub(super) async fn start(spec: ProcessSpec) -> Result<(ProcessHandle, Supervisor), CommandError> {
+    let mut process = RunningProcess::spawn(&spec).map_err(failed)?;
     process.listening().await.map_err(failed)?;
-    let obstacle = Some(starting(&order));
+
+    let why_not_ready = Some(starting(&spec));
     let status = ProcessStatus {
         state: ProcessState::Running,
         pid: process.child.id(),
-        obstacle,
+        why_not_ready,
     };
-    let ((status, status_out), (requests, requests_out)) =
-        (watch::channel(status), mpsc::channel(1));
+    let (status, status_receiver) = watch::channel(status);
+    let (requests, request_receiver) = mpsc::channel(1);
+
     let handle = ProcessHandle {
-        addresses: order.addresses.clone(),
-        status: status_out,
+        addresses: spec.addresses.clone(),
+        status: status_receiver,
         requests,
     };
-    Ok((
-        handle,
-        Supervisor {
-            order,
-            process: Some(process),
-            thaw_at: None,
-            status,
-            requests: requests_out,
-        },
-    ))
+    let supervisor = Supervisor {
+        spec,
+        process: Some(process),
+        thaw_at: None,
+        status,
+        requests: request_receiver,
+    };
+    Ok((handle, supervisor))
 }
 
-/// Obstacle until the first report of a process.
-fn starting(order: &Order) -> String {
-    format!("{} starts", order.name())
+/// Reason why a process is not ready, until its first report.
+fn starting(spec: &ProcessSpec) -> String {
+    format!("{} starts", spec.name())
 }
 
 impl Supervisor {
@@ -246,9 +270,10 @@ impl Supervisor {
     ///
     /// # Errors
     /// The reason why the process could not go on.
-    pub(super) async fn run(mut self, shutdown: Shutdown) -> Result<(), String> {
+    pub(super) async fn run(mut self, shutdown: Shutdown) -> Result<(), ProcessError> {
         loop {
-            let (process, thaw_at) = (&mut self.process, self.thaw_at);
+            let process = &mut self.process;
+            let thaw_at = self.thaw_at;
             let report = async {
                 match process {
                     Some(process) => process.next_report().await,
@@ -261,11 +286,12 @@ impl Supervisor {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 () = shutdown.stop.cancelled() => return self.end(&shutdown).await,
-                report = report => self.note(report).await?,
+                report = report => self.on_report(report).await?,
                 () = thaw => self.thaw(),
-                Some((action, answer)) = self.requests.recv() => {
+                Some(ActionRequest { action, answer }) = self.requests.recv() => {
                     // The page may be gone.
                     let _ = answer.send(self.act(action).await);
                 }
@@ -273,81 +299,81 @@ impl Supervisor {
         }
     }
 
-    async fn note(&mut self, report: Option<Report>) -> Result<(), String> {
+    async fn on_report(&mut self, report: Option<Report>) -> Result<(), ProcessError> {
         match report {
-            Some(Report::Failed(why)) => return Err(why),
+            Some(Report::Failed(why)) => return Err(ProcessError::Reported(why)),
             Some(Report::Ready) => {
-                if let Some(node) = &mut self.order.node {
+                if let Some(node) = &mut self.spec.node {
                     node.was_ready = true;
                 }
-                self.status.send_modify(|status| status.obstacle = None);
+                self.status
+                    .send_modify(|status| status.why_not_ready = None);
             }
             Some(Report::NotReady(why)) => self
                 .status
-                .send_modify(|status| status.obstacle = Some(why)),
+                .send_modify(|status| status.why_not_ready = Some(why)),
             Some(Report::Listening) => {}
-            None => self.ended().await?,
+            None => self.reap().await?,
         }
         Ok(())
     }
 
     /// Notes the end of a process that got a signal, from the playground or from elsewhere.
-    async fn ended(&mut self) -> Result<(), String> {
+    async fn reap(&mut self) -> Result<(), ProcessError> {
         let Some(mut process) = self.process.take() else {
             return Ok(());
         };
-        let status = process
-            .child
-            .wait()
-            .await
-            .map_err(|error| error.to_string())?;
-        let name = self.order.name();
+
+        let status = process.child.wait().await?;
+        let name = self.spec.name();
         if status.code().is_some_and(|code| code != 0) {
-            return Err(format!("the process of {name} has ended: {status}"));
+            return Err(ProcessError::Exited { name, status });
         }
+
         tracing::info!(%status, "the process of {name} has ended");
         self.thaw_at = None;
-        self.show(ProcessState::Ended);
+        self.publish_state(ProcessState::Ended);
         Ok(())
     }
 
-    fn show(&self, state: ProcessState) {
+    fn publish_state(&self, state: ProcessState) {
         let pid = self.process.as_ref().and_then(|process| process.child.id());
-        self.status
-            .send_modify(|status| (status.state, status.pid) = (state, pid));
+        self.status.send_modify(|status| {
+            status.state = state;
+            status.pid = pid;
+        });
     }
 
-    async fn act(&mut self, action: ProcessAction) -> Result<Instant, String> {
+    async fn act(&mut self, action: ProcessAction) -> Result<Instant, ProcessError> {
         if self.status.borrow().state == ProcessState::Ended {
-            self.ended().await?;
+            self.reap().await?;
         }
-        let has_ended = || format!("{} is not running", self.order.name());
+
         // Read first: another thread can see the effects of the action before this one goes on.
         let began = Instant::now();
         match (action, &mut self.process) {
             (ProcessAction::Kill, Some(process)) => {
-                process
-                    .child
-                    .start_kill()
-                    .map_err(|error| error.to_string())?;
+                process.child.start_kill()?;
                 // The supervisor notes the end of the process when its pipe closes.
-                self.show(ProcessState::Ended);
+                self.publish_state(ProcessState::Ended);
             }
             (ProcessAction::Freeze, Some(process)) => {
-                process.freeze().await.map_err(|error| error.to_string())?;
+                process.freeze().await?;
                 self.thaw_at = Some(began + FREEZE_MAX);
-                self.show(ProcessState::Frozen);
+                self.publish_state(ProcessState::Frozen);
             }
-            (ProcessAction::Kill | ProcessAction::Freeze, None) => return Err(has_ended()),
+            (ProcessAction::Kill | ProcessAction::Freeze, None) => {
+                let name = self.spec.name();
+                return Err(ProcessError::NotRunning { name });
+            }
             (ProcessAction::Start, Some(_)) => self.thaw(),
             (ProcessAction::Start, None) => {
-                let mut process =
-                    RunningProcess::spawn(&self.order).map_err(|error| error.to_string())?;
+                let mut process = RunningProcess::spawn(&self.spec)?;
                 process.listening().await?;
                 self.process = Some(process);
                 self.status
-                    .send_modify(|status| status.obstacle = Some(starting(&self.order)));
-                self.show(ProcessState::Running);
+                    .send_modify(|status| status.why_not_ready = Some(starting(&self.spec)));
+                self.publish_state(ProcessState::Running);
             }
         }
         Ok(began)
@@ -360,12 +386,12 @@ impl Supervisor {
         {
             // A process that has ended in the meantime is noted with its end.
             let _ = process.signal(Signal::CONT);
-            self.show(ProcessState::Running);
+            self.publish_state(ProcessState::Running);
         }
     }
 
     /// Ends the process in order, or at once after a second request.
-    async fn end(mut self, shutdown: &Shutdown) -> Result<(), String> {
+    async fn end(mut self, shutdown: &Shutdown) -> Result<(), ProcessError> {
         self.thaw();
         let Some(RunningProcess {
             mut child,
@@ -375,13 +401,14 @@ impl Supervisor {
         else {
             return Ok(());
         };
+
         // A process that can't read the request has ended.
         let _ = requests.write_all(&[STOP]).await;
         let ended = async {
             let mut result = Ok(());
             while let Ok(Some(line)) = reports.next_line().await {
                 if let Ok(Report::Failed(why)) = serde_json::from_str(&line) {
-                    result = Err(why);
+                    result = Err(ProcessError::Reported(why));
                 }
             }
             result
@@ -394,13 +421,11 @@ impl Supervisor {
                 Deadline::after(CLOSE_WITHIN).limit(ended).await.unwrap_or(Ok(()))
             }
         };
+
         // A process ends when this pipe closes.
         drop(requests);
-        if Deadline::after(CLOSE_WITHIN)
-            .limit(child.wait())
-            .await
-            .is_err()
-        {
+        let exit = Deadline::after(CLOSE_WITHIN).limit(child.wait()).await;
+        if exit.is_err() {
             let _ = child.kill().await;
         }
         result
