@@ -41,18 +41,20 @@ pub(crate) fn keep_or_write(path: &Path, text: &str) -> io::Result<()> {
     if path.try_exists()? {
         return Ok(());
     }
+
     let owner = OwnerChange::plan(path);
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(folder_of(path))?;
+
     match draft(path, text)?.persist_noclobber(path) {
         // Another process was faster.
         Err(refused) if refused.error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(refused) => Err(refused.error),
         Ok(_) => {
             // Some file systems have no owners, and the file serves root in any case.
-            drop(owner.apply());
+            let _ = owner.apply();
             File::open(folder_of(path))?.sync_all()
         }
     }
@@ -62,14 +64,12 @@ pub(crate) fn keep_or_write(path: &Path, text: &str) -> io::Result<()> {
 pub(crate) fn rewrite(path: &Path, text: &str) -> io::Result<()> {
     let path = path.canonicalize()?;
     let draft = draft(&path, text)?;
+
     let former = path.metadata()?;
     // Only root can give a file away.
-    drop(fchown(
-        draft.as_file(),
-        Some(former.uid()),
-        Some(former.gid()),
-    ));
+    let _ = fchown(draft.as_file(), Some(former.uid()), Some(former.gid()));
     draft.as_file().set_permissions(former.permissions())?;
+
     draft.persist(&path)?;
     Ok(())
 }

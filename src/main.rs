@@ -40,13 +40,16 @@ fn use_builtin_resolvers() {
 fn main() -> ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     use_builtin_resolvers();
+
     // A huge page is resident as a whole, which doubles the memory of many small objects. A kernel
     // without the option has no such pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     #[cfg(feature = "mimalloc")]
     threads::tidy_with(|| mi_collect(false));
+
     let arguments: Vec<OsString> = std::env::args_os().collect();
     switchboard::process_list::hide_secrets(&arguments);
+
     match threads::runtime().build() {
         Ok(runtime) => {
             let code = runtime.block_on(switchboard::command_line::run(arguments));

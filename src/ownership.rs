@@ -22,10 +22,13 @@ impl Owner {
         })
     }
 
-    /// Takes all below a path. A folder comes after its contents, so the new owner can't swap them.
-    fn take(self, path: &Path) -> io::Result<()> {
+    /// Gives a path and all below it to this owner. A folder comes after its contents, so the new
+    /// owner can't swap them.
+    fn chown_all(self, path: &Path) -> io::Result<()> {
         if fs::symlink_metadata(path)?.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| self.take(&entry?.path()))?;
+            for entry in fs::read_dir(path)? {
+                self.chown_all(&entry?.path())?;
+            }
         }
         lchown(path, Some(self.user), Some(self.group))
     }
@@ -51,6 +54,7 @@ impl OwnerChange {
             .take_while(|place| !place.exists())
             .last()
             .unwrap_or(&path);
+
         let owner = Owner::of(top).or_else(|| Owner::of(top.parent()?));
         Self {
             top: top.to_owned(),
@@ -70,6 +74,9 @@ impl OwnerChange {
 
     /// Changes the owner of all that was written.
     pub(crate) fn apply(&self) -> io::Result<()> {
-        self.owner.map_or(Ok(()), |owner| owner.take(&self.top))
+        match self.owner {
+            Some(owner) => owner.chown_all(&self.top),
+            None => Ok(()),
+        }
     }
 }

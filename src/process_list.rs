@@ -25,25 +25,29 @@ struct Relaunch {
 /// Replaces this process if it has a secret among its arguments. Call this before any thread
 /// starts. Returns if there is none, or if the system can't do it.
 pub fn hide_secrets(arguments: &[OsString]) {
-    if let Some(Relaunch {
+    let Some(Relaunch {
         arguments,
         variables,
     }) = relaunch(&CommandLine::command(), arguments)
-    {
-        let mut program = std::process::Command::new(OWN_PROGRAM);
-        if let Some(name) = arguments.first() {
-            program.arg0(name);
-        }
-        // The process goes on with its arguments if it can't be replaced.
-        let _ = program.args(&arguments[1..]).envs(variables).exec();
+    else {
+        return;
+    };
+
+    let mut program = std::process::Command::new(OWN_PROGRAM);
+    if let Some(name) = arguments.first() {
+        program.arg0(name);
     }
+    // The process goes on with its arguments if it can't be replaced.
+    let _ = program.args(&arguments[1..]).envs(variables).exec();
 }
 
 /// Moves the values of secret flags to their variables; `None` if there are none.
 fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
     let mut secrets = BTreeMap::new();
-    collect(command, &mut secrets);
-    let (mut rest, mut variables) = (Vec::new(), Vec::new());
+    collect_secret_flags(command, &mut secrets);
+
+    let mut rest = Vec::new();
+    let mut variables = Vec::new();
     let mut given = arguments.iter();
     while let Some(argument) = given.next() {
         let mut parts = argument.as_bytes().splitn(2, |byte| *byte == b'=');
@@ -57,6 +61,7 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
                 .filter(|next| !is_flag(command, next))
                 .cloned(),
         };
+
         match (variable, value) {
             // An empty flag is an error, and an empty variable is not.
             (Some(variable), Some(value)) if !value.is_empty() => {
@@ -68,6 +73,7 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
             _ => rest.push(argument.clone()),
         }
     }
+
     (!variables.is_empty()).then_some(Relaunch {
         arguments: rest,
         variables,
@@ -77,13 +83,12 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
 /// Whether the argument after a secret flag may be a flag, so that the parser has to judge it. A
 /// random secret may begin with a hyphen, too.
 fn is_flag(command: &Command, argument: &OsStr) -> bool {
-    match argument
-        .as_bytes()
-        .split(|byte| *byte == b'=')
-        .next()
-        .unwrap_or_default()
-    {
-        _ if is_flag_after(command, true, argument) => true,
+    if is_flag_after(command, true, argument) {
+        return true;
+    }
+
+    let mut parts = argument.as_bytes().split(|byte| *byte == b'=');
+    match parts.next().unwrap_or_default() {
         [b'-', b'-', name @ ..] => name
             .iter()
             .all(|byte| byte.is_ascii_lowercase() || *byte == b'-'),
@@ -93,20 +98,19 @@ fn is_flag(command: &Command, argument: &OsStr) -> bool {
 }
 
 /// Collects the flags whose values are secrets, with their variables.
-fn collect(command: &Command, secrets: &mut BTreeMap<Vec<u8>, OsString>) {
-    for argument in command
-        .get_arguments()
-        .filter(|argument| argument.is_hide_env_values_set())
-    {
-        if let (Some(flag), Some(variable)) =
-            (argument.get_long(), argument.get_env().map(OsStr::to_owned))
+fn collect_secret_flags(command: &Command, secrets: &mut BTreeMap<Vec<u8>, OsString>) {
+    for argument in command.get_arguments() {
+        if argument.is_hide_env_values_set()
+            && let Some(flag) = argument.get_long()
+            && let Some(variable) = argument.get_env()
         {
-            secrets.insert(format!("--{flag}").into_bytes(), variable);
+            secrets.insert(format!("--{flag}").into_bytes(), variable.to_owned());
         }
     }
-    command
-        .get_subcommands()
-        .for_each(|verb| collect(verb, secrets));
+
+    for verb in command.get_subcommands() {
+        collect_secret_flags(verb, secrets);
+    }
 }
 
 #[cfg(test)]

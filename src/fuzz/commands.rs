@@ -217,39 +217,46 @@ pub fn commands(data: &[u8]) {
         return;
     };
     let restore_at = usize::from(restore_at) % STEPS_MAX;
+
     let mut directory = Directory::new();
     let mut copy: Option<Directory> = None;
     let mut frozen = None;
     let mut epochs = Vec::new();
+
     for (nth, step) in steps.iter().take(STEPS_MAX).enumerate() {
         if nth == restore_at {
             copy = Some(restored(&directory));
             frozen = Some((directory.clone(), directory.digest()));
         }
+
         let revision = directory.revision() + 1 + u64::from(step.skip % 4);
         let entry = Entry {
             at_ms: 0,
             commands: step
                 .commands
                 .iter()
-                .map(|drawn| drawn.command(&epochs))
+                .map(|generated| generated.command(&epochs))
                 .collect(),
         };
         let applied = directory.apply(revision, &entry);
         assert_eq!(directory.check_invariants(), Ok(()), "after {entry:?}");
+
         if let Some(copy) = &mut copy {
             let again = copy.apply(revision, &entry);
             assert_eq!(
-                seen(&again),
-                seen(&applied),
+                results_text(&again),
+                results_text(&applied),
                 "a restored copy makes the same of {entry:?}"
             );
         }
-        epochs.extend(applied.outcomes.iter().filter_map(|outcome| match outcome {
-            Outcome::Opened(Ok(epoch)) => Some(*epoch),
-            _ => None,
-        }));
+
+        for outcome in &applied.outcomes {
+            if let Outcome::Opened(Ok(epoch)) = outcome {
+                epochs.push(*epoch);
+            }
+        }
     }
+
     if let Some(copy) = copy {
         assert_eq!(copy.check_invariants(), Ok(()));
         assert_eq!(
@@ -261,6 +268,7 @@ pub fn commands(data: &[u8]) {
     if let Some((frozen, digest)) = frozen {
         assert_eq!(frozen.digest(), digest, "a clone does not change");
     }
+
     let begun = directory
         .clone()
         .begin_anew()
@@ -285,6 +293,7 @@ fn restored(directory: &Directory) -> Directory {
         .expect("memory takes all bytes");
     let copy =
         Directory::read_from(&mut snapshot.as_slice()).expect("what was written can be read");
+
     assert_eq!(
         copy.check_invariants(),
         Ok(()),
@@ -299,7 +308,7 @@ fn restored(directory: &Directory) -> Directory {
 }
 
 /// Text of all results of an entry, including the connections and topics that ended with a session.
-fn seen(applied: &Applied) -> String {
+fn results_text(applied: &Applied) -> String {
     let ends: Vec<_> = applied
         .ends
         .iter()
@@ -338,6 +347,7 @@ pub(super) fn populated() -> Directory {
             ops,
         }]
     };
+
     let rest = [
         batch(
             2,
@@ -368,12 +378,13 @@ pub(super) fn populated() -> Directory {
             },
         ],
     ];
+
     let mut directory = Directory::new();
     for commands in sessions.iter().chain(&rest) {
         let epochs: Vec<Epoch> = (1..=directory.revision().min(3)).collect();
         let commands = commands
             .iter()
-            .map(|drawn| drawn.command(&epochs))
+            .map(|generated| generated.command(&epochs))
             .collect();
         directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands });
     }
@@ -490,7 +501,7 @@ impl GeneratedCommand {
                 delivered,
                 letters,
                 length,
-            } => report(*nth, (*next, *behind, *delivered), (*letters, *length)),
+            } => report(*nth, *next, *behind, *delivered, *letters, *length),
             GeneratedCommand::SealUrl {
                 nth,
                 of_session,
@@ -555,6 +566,7 @@ impl GeneratedRuleCommand {
     fn command(&self) -> RuleCommand {
         let stored = |app, name| scope::stored(pick(&APPS, app), pick(&USERS, name));
         let choice = |bits: u8| StoreChoice::new((bits % 4).into(), bits & 4 > 0);
+
         match *self {
             Self::Put {
                 app,
@@ -563,7 +575,8 @@ impl GeneratedRuleCommand {
                 count,
                 is_preset,
             } => {
-                let (topics, users) = (topics_of(patterns), topics_of(patterns >> 4));
+                let topics = topics_of(patterns);
+                let users = topics_of(patterns >> 4);
                 let retention = Retention {
                     count: count.into(),
                     ..Retention::DEFAULT
@@ -643,11 +656,7 @@ fn disconnect(whom: Whom, code: u16) -> Command {
     })
 }
 
-fn report(
-    nth: u8,
-    (next, behind, delivered): (u8, u8, u8),
-    (letters, length): (u8, u16),
-) -> Command {
+fn report(nth: u8, next: u8, behind: u8, delivered: u8, letters: u8, length: u16) -> Command {
     let place = FeedPlace {
         revision: next.into(),
         n: 0,
@@ -659,6 +668,7 @@ fn report(
         error: "no".into(),
         event: "e".repeat(length.into()).into(),
     };
+
     let report = WebhookReport {
         next: place,
         behind: (0..behind)
@@ -668,6 +678,7 @@ fn report(
         dead: letters.into(),
         failing: None,
     };
+
     Command::ReportWebhook {
         id: nth.into(),
         report,
@@ -681,6 +692,7 @@ impl GeneratedTarget {
             epoch: epoch(epochs, session),
             serial: serial.into(),
         };
+
         match self {
             GeneratedTarget::Connection { session, serial } => {
                 Whom::Connection(id(*session, *serial))
@@ -761,6 +773,7 @@ fn policy_of(nth: u8, max: u32) -> Policy {
     } else {
         Per::Device
     };
+
     match nth / 2 % 4 {
         0 => Policy::Multi { max: max % 8, per },
         1 => Policy::OldestWins { per },

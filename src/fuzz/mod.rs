@@ -84,16 +84,20 @@ pub fn client_tokens(data: &[u8]) {
 /// Checks that a frame in either of its forms is read without a panic, and can be sent on.
 fn frame_reads_back<T: Frame + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     // A positional frame whose id is 0 in two bytes would read back as a tagged one.
-    let check = |bytes: &[u8]| match framed::decode::<T>(bytes) {
-        Ok(frame) if bytes[0] == 0 => assert_eq!(framed::encode(&frame).decoded(), frame),
-        _ => {}
+    let check = |bytes: &[u8]| {
+        if let Ok(frame) = framed::decode::<T>(bytes)
+            && bytes[0] == 0
+        {
+            assert_eq!(framed::encode(&frame).decoded(), frame);
+        }
     };
     check(bytes);
+
     // A list of frames has the length before each.
-    if let Some((length, rest)) = bytes.split_first_chunk() {
-        rest.get(..u32::from_be_bytes(*length) as usize)
-            .into_iter()
-            .for_each(check);
+    if let Some((length, rest)) = bytes.split_first_chunk()
+        && let Some(first) = rest.get(..u32::from_be_bytes(*length) as usize)
+    {
+        check(first);
     }
 }
 
@@ -102,6 +106,7 @@ pub fn peer_messages(data: &[u8]) {
     let Some((kind, messages)) = data.split_first() else {
         return;
     };
+
     match kind % 18 {
         0 => read_back::<Hello>(messages),
         1 => read_back::<HelloAnswer>(messages),
@@ -134,6 +139,7 @@ fn read_back<T: Serialize + DeserializeOwned>(mut messages: &[u8]) {
             Ok(&written),
             "a message reads back as itself"
         );
+
         if rest.len() == messages.len() {
             return;
         }
@@ -160,6 +166,7 @@ pub fn states(data: &[u8]) {
     let Ok(state) = Directory::read_from(&mut bytes.as_slice()) else {
         return;
     };
+
     // Invented bytes may give an inconsistent state, but checking it must not panic.
     let consistent = state.check_invariants().is_ok();
     let mut written = Vec::new();
@@ -168,6 +175,7 @@ pub fn states(data: &[u8]) {
         .expect("memory takes all bytes");
     let again =
         Directory::read_from(&mut written.as_slice()).expect("what was written can be read");
+
     assert_eq!(
         again.digest(),
         state.digest(),
@@ -199,6 +207,7 @@ fn balancers(data: &[u8]) {
         proxy_protocol: true,
     };
     let from = SocketAddr::from(([10, 0, 0, 1], 9));
+
     let mut rest = data;
     let named = proxies
         .connection(&mut rest, from)
@@ -208,6 +217,7 @@ fn balancers(data: &[u8]) {
         named.is_err() || data.len() - rest.len() >= 16,
         "a header has 16 bytes or more"
     );
+
     let Ok(value) = HeaderValue::from_bytes(data) else {
         return;
     };
@@ -226,7 +236,10 @@ pub fn configuration(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
-    text.lines().for_each(config::fuzz::units);
+    for line in text.lines() {
+        config::fuzz::units(line);
+    }
+
     let Some((command, set)) = config::fuzz::file(text, &CommandLine::command()) else {
         return;
     };

@@ -1,4 +1,4 @@
-//! Fuzz target for streams between processes, whose frames arrive in any pieces.
+//! Fuzz target for the bytes of links between processes, whose frames arrive in any pieces.
 
 use std::io;
 use std::pin::Pin;
@@ -29,6 +29,7 @@ pub fn peer_streams(data: &[u8]) {
         return;
     };
     let (sizes, bytes) = data.split_at(data.len().min(sizes.into()));
+
     let at_once = ChunkedBytes {
         rest: bytes,
         sizes: &[],
@@ -39,9 +40,10 @@ pub fn peer_streams(data: &[u8]) {
         sizes,
         nth: 0,
     };
+
     RUNTIME.with(|runtime| {
-        let (expected, found) =
-            runtime.block_on(async { (all(at_once).await, all(in_pieces).await) });
+        let expected = runtime.block_on(read_all(at_once));
+        let found = runtime.block_on(read_all(in_pieces));
         assert_eq!(
             found, expected,
             "the pieces in which a stream arrives make no difference"
@@ -50,7 +52,7 @@ pub fn peer_streams(data: &[u8]) {
 }
 
 /// All frames, and the error at the end of the stream.
-async fn all(from: ChunkedBytes<'_>) -> (Vec<RequestFrame>, Option<io::ErrorKind>) {
+async fn read_all(from: ChunkedBytes<'_>) -> (Vec<RequestFrame>, Option<io::ErrorKind>) {
     let mut reader = FrameReader::new(from, FRAME_BYTES_MAX);
     let mut frames = Vec::new();
     loop {
@@ -80,6 +82,7 @@ impl AsyncRead for ChunkedBytes<'_> {
             sizes => usize::from(sizes[self.nth % sizes.len()]).max(1),
         };
         self.nth += 1;
+
         let (piece, rest) = self
             .rest
             .split_at(size.min(into.remaining()).min(self.rest.len()));
