@@ -37,7 +37,7 @@ select_area() {
     api) rust_area "$with_promises" "$(packages api push wire client) | binary(promises)" ;;
     store) rust_area "$with_promises" "$(packages store redis) | binary(promises)" ;;
     bridge) rust_area "$with_cluster" "$(packages bridge) | test(/^bridges::/)" ;;
-    program) rust_area "$with_cluster" "binary(=switchboard) | test(/^(command_line|installation|settings)::/)" ;;
+    program) rust_area "$with_cluster" "$(packages program) | test(/^(command_line|installation|settings)::/)" ;;
     docs) rust_area "--workspace --test tidy --test cluster" "binary(tidy) | test(/^manual::/)" ;;
     javascript) library_area javascript '^javascript::' ;;
     node) library_area node 'libraries::node::|^service_libraries::|^examples::.*_in_node' ;;

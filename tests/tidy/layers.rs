@@ -4,21 +4,20 @@ use crate::report;
 use crate::source::{climbs, depth, imports, part_of, read, sources};
 use crate::words::Where;
 
-/// Parts of the program that each part may import. A part stands below all parts that import it.
-/// The folders of `src/` with a Cargo.toml are packages; their manifests say what they may import.
-const ARROWS: [(&str, &[&str]); 10] = [
-    ("ownership", &[]),
-    ("installation", &["ownership"]),
+/// Parts of `src/program/` that each part may import. A part stands below all parts that import it.
+/// The manifest of a package says which other packages it may import.
+const PROGRAM_ARROWS: [(&str, &[&str]); 9] = [
+    ("file_owner", &[]),
+    ("installation", &["file_owner"]),
     ("shutdown", &[]),
     ("config", &["installation"]),
     // Verbs that work on the files of a node that does not run, and units of flags.
-    ("cli", &["config", "installation", "ownership", "shutdown"]),
+    ("cli", &["config", "installation", "file_owner", "shutdown"]),
     ("roles", &["cli", "config", "installation", "shutdown"]),
     ("command_line", &["cli", "config", "roles"]),
     // For jepsen/fuzz and for tests.
     ("fuzz", &["command_line", "config"]),
     ("process_list", &["command_line", "config"]),
-    ("main", &["command_line", "process_list"]),
 ];
 
 /// Parts of `src/runtime/` that each part may import.
@@ -837,8 +836,8 @@ struct Layers {
 
 const LAYERS: [Layers; 7] = [
     Layers {
-        folder: "src/",
-        arrows: &ARROWS,
+        folder: "src/program/",
+        arrows: &PROGRAM_ARROWS,
         code: Where::All,
     },
     Layers {

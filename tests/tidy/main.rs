@@ -29,7 +29,7 @@ const EMPTY_NAMES: [&str; 8] = [
 /// What may break a rule: file, a word of the rule, reason.
 const EXCEPTIONS: [(&str, &str, &str); 11] = [
     (
-        "src/roles/dev/ports.rs",
+        "src/program/roles/dev/ports.rs",
         "TcpSocket",
         "reserves ports for child processes, and carries no traffic",
     ),

@@ -266,13 +266,7 @@ pub(crate) fn climbs(code: &str) -> Vec<(usize, usize)> {
 
 /// The part of a crate that a file belongs to, if it is in the crate's folder.
 pub(crate) fn part_of<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
-    let (part, inside) = path
-        .strip_prefix(folder)?
-        .split_once('/')
-        .unwrap_or((&path[folder.len()..], ""));
-    if !inside.is_empty() && root().join(folder).join(part).join("Cargo.toml").exists() {
-        return None;
-    }
+    let part = path.strip_prefix(folder)?.split('/').next()?;
     Some(part.trim_end_matches(".rs")).filter(|part| *part != "lib")
 }
 

@@ -94,9 +94,9 @@ pub(crate) const WORDS: [Word; 13] = [
         words: &["println!", "eprintln!", "print!", "eprint!"],
         code: Where::Shipped,
         homes: &[
-            "src/cli/",
-            "src/roles/",
-            "src/command_line.rs",
+            "src/program/cli/",
+            "src/program/roles/",
+            "src/program/command_line.rs",
             "src/main.rs",
             JEPSEN,
         ],

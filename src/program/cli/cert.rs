@@ -16,7 +16,7 @@ use switchboard_runtime::secrets::write_private;
 
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
-use crate::ownership::OwnerChange;
+use crate::file_owner::OwnerChange;
 
 /// Name of the authority's files, without their extensions.
 const AUTHORITY: &str = "ca";

@@ -151,7 +151,7 @@ const REQUESTS: [&str; 53] = [
 fn golden(name: &str) -> Vec<u8> {
     fixture::read(
         &Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("tests/golden")
+            .join("../../tests/golden")
             .join(format!("{name}.hex")),
     )
 }

@@ -12,72 +12,72 @@ const FILES: [(&str, &str, &str); 14] = [
     (
         "/",
         "text/html; charset=utf-8",
-        include_str!("../../web/playground/index.html"),
+        include_str!("../../../web/playground/index.html"),
     ),
     (
         "/style.css",
         "text/css; charset=utf-8",
-        include_str!("../../web/playground/style.css"),
+        include_str!("../../../web/playground/style.css"),
     ),
     (
         "/icon.svg",
         "image/svg+xml",
-        include_str!("../../web/console/icon.svg"),
+        include_str!("../../../web/console/icon.svg"),
     ),
     (
         "/switchboard.js",
         SCRIPT,
-        include_str!("../../../clients/js/dist/switchboard.js"),
+        include_str!("../../../../clients/js/dist/switchboard.js"),
     ),
     (
         "/main.js",
         SCRIPT,
-        include_str!("../../web/playground/main.js"),
+        include_str!("../../../web/playground/main.js"),
     ),
     (
         "/live.js",
         SCRIPT,
-        include_str!("../../web/playground/live.js"),
+        include_str!("../../../web/playground/live.js"),
     ),
     (
         "/element.js",
         SCRIPT,
-        include_str!("../../web/playground/element.js"),
+        include_str!("../../../web/playground/element.js"),
     ),
     (
         "/chat.js",
         SCRIPT,
-        include_str!("../../web/playground/chat.js"),
+        include_str!("../../../web/playground/chat.js"),
     ),
     (
         "/processes.js",
         SCRIPT,
-        include_str!("../../web/playground/processes.js"),
+        include_str!("../../../web/playground/processes.js"),
     ),
     (
         "/directory.js",
         SCRIPT,
-        include_str!("../../web/playground/directory.js"),
+        include_str!("../../../web/playground/directory.js"),
     ),
     (
         "/story.js",
         SCRIPT,
-        include_str!("../../web/playground/story.js"),
+        include_str!("../../../web/playground/story.js"),
     ),
     (
         "/experiments.js",
         SCRIPT,
-        include_str!("../../web/playground/experiments.js"),
+        include_str!("../../../web/playground/experiments.js"),
     ),
     (
         "/spread.js",
         SCRIPT,
-        include_str!("../../web/playground/spread.js"),
+        include_str!("../../../web/playground/spread.js"),
     ),
     (
         "/traffic.js",
         SCRIPT,
-        include_str!("../../web/playground/traffic.js"),
+        include_str!("../../../web/playground/traffic.js"),
     ),
 ];
 

@@ -12,7 +12,7 @@ use switchboard_node::offline::{
 
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
-use crate::ownership::OwnerChange;
+use crate::file_owner::OwnerChange;
 pub use save::SnapshotSaveArgs;
 use source::Source;
 

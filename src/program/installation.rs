@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use switchboard_runtime::secrets::random_text;
 use tempfile::NamedTempFile;
 
-use crate::ownership::OwnerChange;
+use crate::file_owner::OwnerChange;
 
 /// File with the secret that all processes share.
 pub(crate) const CLUSTER_SECRET: &str = "cluster.secret";

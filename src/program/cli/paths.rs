@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use super::{CommandError, Exit, print};
+use crate::file_owner::OwnerChange;
 use crate::installation::is_data_dir;
-use crate::ownership::OwnerChange;
 
 /// Checks that the data directory of a node exists and is readable. `flag` is the flag that names
 /// it.

@@ -8,7 +8,7 @@ use switchboard_node::offline::{self, DirectoryFacts};
 use super::print;
 use super::snapshot::{RevisionOptions, failed, show_new_cluster, store_place, warn_of_messages};
 use super::{CommandError, Exit, OutputOptions, paths};
-use crate::ownership::OwnerChange;
+use crate::file_owner::OwnerChange;
 
 /// Create a new cluster from the data of one surviving node
 ///
