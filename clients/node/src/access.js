@@ -52,6 +52,7 @@ export function banBody({ until, reason, timeoutMs }) {
  */
 function time(name, value) {
   if (value === undefined || value === null || typeof value === 'string') return value;
+
   const text = value.toJSON?.();
   if (typeof text !== 'string') throw new TypeError(`${name}: expected a valid Date, or a time in RFC 3339`);
   return text;

@@ -14,8 +14,11 @@ import { userName } from './users.js';
 
 /** @import { CallOptions, Cluster } from './cluster.js' */
 
-/** Default of `timeoutMs`, and maximum of `timeoutMs` and `waitMs`, as in the API. */
-const [TIMEOUT_MS, MS_MAX] = [30_000, 300_000];
+/** Default of `timeoutMs`, as in the API. */
+const TIMEOUT_MS = 30_000;
+
+/** Maximum of `timeoutMs` and `waitMs`, as in the API. */
+const MS_MAX = 300_000;
 
 /** Time for a process to read the directory and to respond, beyond the wait and the timeout. */
 const GRACE_MS = 5000;
@@ -80,8 +83,10 @@ const NO_ROUTE = 'there is no route';
 /**
  * Further attempts that can mend a failure. `elsewhere`: one at each other process. `later`: also
  * further rounds, until the deadline.
- * @typedef {'none' | 'elsewhere' | 'later'} Remedy
+ * @typedef {'none' | 'elsewhere' | 'later'} Retry
  */
+
+/** @typedef {{ result: CallResult, retry: Retry }} Attempt */
 
 /**
  * @param {Cluster} cluster
@@ -94,9 +99,11 @@ const NO_ROUTE = 'there is no route';
 export async function callClient(cluster, kind, name, { event, data }, options = {}) {
   checkNames(options, kind === 'user' ? NAMES.userCall : NAMES.connectionCall);
   if (data instanceof ArrayBuffer || ArrayBuffer.isView(data)) throw new TypeError('data: a call has JSON, not bytes');
+
   const { devices, deadlineMs, signal } = options;
   const waitMs = kind === 'user' ? milliseconds('waitMs', options.waitMs ?? 0, 0) : 0;
   const timeoutMs = milliseconds('timeoutMs', options.timeoutMs ?? TIMEOUT_MS, 1);
+
   const path = `/v1/${kind}s/${segment(kind === 'user' ? userName(name) : /** @type {string} */ (name))}/call`;
   // The application may change `data` between two attempts.
   const fields = json({ event, data, devices, timeout_ms: timeoutMs }).subarray(1);
@@ -108,6 +115,7 @@ export async function callClient(cluster, kind, name, { event, data }, options =
     // of the loop, two turns include one in which it reads the ends of such connections.
     await setImmediate();
     await setImmediate();
+
     const restMs = Math.min(waitMs, Math.max(0, Math.ceil(waitEnd - performance.now())));
     const body = Buffer.concat([Buffer.from(`{"wait_ms":${restMs},`), fields]);
     const request = { method: 'POST', path, body, changes: true, connectMs: cluster.attemptMs, signal };
@@ -127,18 +135,23 @@ export async function callClient(cluster, kind, name, { event, data }, options =
 async function sendAtMostOnce(cluster, send, deadline, signal) {
   const isOver = (pauseMs = 0) => cluster.closed.aborted || !(performance.now() + pauseMs < deadline);
   const refusals = new Refusals();
+
   for (let round = 0; ; round++) {
     for (const endpoint of cluster.inTurn()) {
-      const [result, remedy] = await send(endpoint).then(ofAnswer, (error) => {
+      const { result, retry } = await send(endpoint).then(ofAnswer, (error) => {
         // The reason of a signal can be any error, and says nothing about this call.
         signal?.throwIfAborted();
         return ofFailure(error);
       });
-      if (remedy !== 'none' || ('reason' in result && result.reason === 'no_response')) cluster.avoid(endpoint);
-      if (remedy === 'none' || result.outcome !== 'not_sent') return result;
-      refusals.add(endpoint.name, result, remedy);
+
+      const isSilent = 'reason' in result && result.reason === 'no_response';
+      if (retry !== 'none' || isSilent) cluster.avoid(endpoint);
+      if (retry === 'none' || result.outcome !== 'not_sent') return result;
+
+      refusals.add(endpoint.name, result, retry);
       if (isOver()) return refusals.summary();
     }
+
     const pauseMs = refusals.pauseMs(round);
     if (isOver(pauseMs)) return refusals.summary();
     await pause(pauseMs, signal);
@@ -148,16 +161,16 @@ async function sendAtMostOnce(cluster, send, deadline, signal) {
 
 /** Latest attempt of a call at each process. None of them has reached a client. */
 class Refusals {
-  /** @type {Map<string, CallNotSent & { remedy: Remedy }>} */
+  /** @type {Map<string, CallNotSent & { retry: Retry }>} */
   #latest = new Map();
 
   /**
    * @param {string} name
    * @param {CallNotSent} result
-   * @param {Remedy} remedy
+   * @param {Retry} retry
    */
-  add(name, result, remedy) {
-    this.#latest.set(name, { ...result, remedy });
+  add(name, result, retry) {
+    this.#latest.set(name, { ...result, retry });
   }
 
   /**
@@ -168,7 +181,7 @@ class Refusals {
     const all = [...this.#latest.values()];
     // The wait for an unreachable gateway is that of `waitMs`, which is over.
     if (all.some(({ reason }) => reason === 'unreachable')) return Infinity;
-    if (all.every(({ remedy }) => remedy !== 'later')) return Infinity;
+    if (all.every(({ retry }) => retry !== 'later')) return Infinity;
     return Math.max(backoff(round), ...all.map(({ error }) => error.retryAfterMs ?? 0));
   }
 
@@ -183,48 +196,68 @@ class Refusals {
 
 /**
  * @param {any} answer
- * @returns {[CallResult, Remedy]}
+ * @returns {Attempt}
  */
 function ofAnswer(answer) {
   const { id, connection, gateway, granted, reply = null, error } = answer ?? {};
-  if (typeof granted !== 'number')
-    return [unknown('no_response', new SwitchboardError('unknown', 'a response that is not from Switchboard')), 'none'];
+  if (typeof granted !== 'number') {
+    const foreign = new SwitchboardError('unknown', 'a response that is not from Switchboard');
+    return final(unknown('no_response', foreign));
+  }
+
   const answerer = { id, connection, gateway, granted };
-  if (!error) return [{ outcome: 'reply', reply, ...answerer }, 'none'];
-  return [{ outcome: 'error', error: new HandlerError(error.code, error.message, error.data), ...answerer }, 'none'];
+  if (!error) return final({ outcome: 'reply', reply, ...answerer });
+  return final({ outcome: 'error', error: new HandlerError(error.code, error.message, error.data), ...answerer });
 }
 
 /**
  * Meaning of a failed attempt. Throws if the request itself is refused.
  * @param {unknown} error
- * @returns {[CallResult, Remedy]}
+ * @returns {Attempt}
  */
 function ofFailure(error) {
   if (!(error instanceof SwitchboardError)) throw error;
   const { code, status, message, body } = error;
   const applied = body.error?.applied;
+
   // Without a response, only a request that had no connection is `unavailable`.
-  if (status === undefined)
-    return code === 'unavailable' ? [notSent('unavailable', error), 'later'] : [unknown('no_response', error), 'none'];
-  if (applied === 'unknown') return [unknown(body.reason ?? 'no_response', error), 'none'];
-  if (code === 'offline') return [notSent('offline', error), 'none'];
+  if (status === undefined) {
+    if (code === 'unavailable') return { result: notSent('unavailable', error), retry: 'later' };
+    return final(unknown('no_response', error));
+  }
+
+  if (applied === 'unknown') return final(unknown(body.reason ?? 'no_response', error));
+  if (code === 'offline') return final(notSent('offline', error));
+
   const fallback = status === 429 ? 'rate_limited' : 'unavailable';
-  if (applied === 'no' && (body.reason || code === 'unavailable'))
-    return [notSent(body.reason ?? fallback, error), remedyOf(body)];
-  if (status === 429) return [notSent(fallback, error), 'none'];
+  if (applied === 'no' && (body.reason || code === 'unavailable')) {
+    return { result: notSent(body.reason ?? fallback, error), retry: retryOf(body) };
+  }
+  if (status === 429) return final(notSent(fallback, error));
+
   if (code === 'not_found' && message?.startsWith(NO_ROUTE)) {
     const why = 'the server knows no calls; upgrade it';
-    return [notSent('no_calls', new SwitchboardError(code, why, error)), 'elsewhere'];
+    return { result: notSent('no_calls', new SwitchboardError(code, why, error)), retry: 'elsewhere' };
   }
+
   if (REFUSALS.includes(status)) throw error;
-  return [unknown('no_response', error), 'none'];
+  return final(unknown('no_response', error));
+}
+
+/**
+ * Attempt that no other one follows.
+ * @param {CallResult} result
+ * @returns {Attempt}
+ */
+function final(result) {
+  return { result, retry: 'none' };
 }
 
 /**
  * @param {Record<string, any>} refusal body with `"applied":"no"`
- * @returns {Remedy}
+ * @returns {Retry}
  */
-function remedyOf({ reason, connection }) {
+function retryOf({ reason, connection }) {
   if (reason === 'unreachable') return 'elsewhere';
   // The limit of a connection is the same for every process.
   if (reason === 'too_many_calls') return connection ? 'none' : 'later';
@@ -256,7 +289,8 @@ function unknown(reason, error) {
  * @param {number} min
  */
 function milliseconds(name, ms, min) {
-  if (typeof ms !== 'number' || !(ms >= min && ms <= MS_MAX))
+  if (typeof ms !== 'number' || !(ms >= min && ms <= MS_MAX)) {
     throw new TypeError(`${name}: not within ${min} and ${MS_MAX}`);
+  }
   return Math.ceil(ms);
 }

@@ -51,9 +51,12 @@ export class Cluster {
   constructor({ apis, key, app, ca, deadlineMs, attemptMs = 4000 }) {
     const addresses = (typeof apis === 'string' ? apis.split(',') : apis).map((api) => api.trim()).filter(Boolean);
     if (addresses.length === 0) throw new TypeError('apis: at least one URL is needed');
+
     this.#endpoints = addresses.map((address) => new Endpoint(address, ca));
-    for (const endpoint of this.#endpoints)
+    for (const endpoint of this.#endpoints) {
       this.#gatherers.set(endpoint, new Gatherer((request, withinMs) => this.send(endpoint, request, withinMs)));
+    }
+
     this.#headers = {
       'Content-Type': 'application/json',
       // This header leaves `Authorization` to the credentials of a proxy in the URL.
@@ -61,6 +64,7 @@ export class Cluster {
       ...(app === undefined ? {} : { 'Switchboard-App': app }),
     };
     for (const [name, value] of Object.entries(this.#headers)) validateHeaderValue(name, value);
+
     this.#deadlineMs = deadlineMs;
     this.#attemptMs = attemptMs;
   }
@@ -76,12 +80,14 @@ export class Cluster {
     const deadline = performance.now() + deadlineMs + waitMs;
     const left = () => deadline - performance.now();
     const firstMs = Math.min(deadlineMs, this.#attemptMs) + waitMs;
+
     const failures = new Failures();
     for (let round = 0; ; round++) {
       for (const endpoint of this.inTurn()) {
         const send = () => this.send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
         // A retry goes alone, so that the push that has failed a request can't fail the next one.
         const gatherer = item && failures.isEmpty && this.#gatherers.get(endpoint);
+
         try {
           const answer = await (gatherer ? gatherer.send(item, firstMs, send) : send());
           return { answer, lost: failures.lost };
@@ -91,6 +97,7 @@ export class Cluster {
         }
         if (left() <= 0) throw failures.summary();
       }
+
       const pauseMs = Math.max(backoff(round), failures.retryAfterMs);
       if (pauseMs >= left()) throw failures.summary();
       await pause(pauseMs, signal);
@@ -190,6 +197,7 @@ class Failures {
     this.#reasons.set(name, `${name}: ${error.message}`);
     // After a lost response, not even `offline` proves that the request had no effect.
     if (!isTransient(error)) throw this.lost ? this.summary() : error;
+
     this.lost ||= error.code === 'unknown';
     this.retryAfterMs = Math.max(this.retryAfterMs, error.retryAfterMs ?? 0);
   }

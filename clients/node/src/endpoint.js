@@ -40,6 +40,7 @@ export class Endpoint {
    */
   constructor(address, ca) {
     if (!/^https?:\/\//i.test(address)) throw new TypeError('apis: each begins with http:// or https://');
+
     this.#url = new URL(address);
     this.#prefix = this.#url.pathname.replace(/\/$/, '');
     this.#protocol = this.#url.protocol === 'https:' ? https : http;
@@ -56,9 +57,11 @@ export class Endpoint {
    */
   async send({ path, method, body, headers, changes = false, streams, onLine, connectMs, signal }, withinMs) {
     signal?.throwIfAborted();
+
     const options = { method, headers, agent: this.#agent, path: this.#prefix + path };
     const request = this.#protocol.request(this.#url, options);
     const wasConnected = trackConnection(request);
+
     let lateness = '';
     const abort = () => request.destroy();
     const giveUp = (/** @type {string} */ what, /** @type {number} */ ms) => {
@@ -66,13 +69,18 @@ export class Endpoint {
       abort();
     };
     const timer = setTimeout(giveUp, withinMs, 'response', withinMs);
-    const connectTimer = connectMs && setTimeout(() => wasConnected() || giveUp('connection', connectMs), connectMs);
+    const checkConnection = (/** @type {number} */ ms) => {
+      if (!wasConnected()) giveUp('connection', ms);
+    };
+    const connectTimer = connectMs ? setTimeout(checkConnection, connectMs, connectMs) : undefined;
     signal?.addEventListener('abort', abort);
+
     try {
       /** @type {http.IncomingMessage} */
       const response = await new Promise((resolve, reject) =>
         request.on('response', resolve).on('error', reject).end(body),
       );
+
       if (onLine && response.statusCode === 200) return await readLines(response, onLine);
       if (!streams || response.statusCode !== 200) return await read(response, changes);
       request.setTimeout(SILENCE_MS, abort);
@@ -108,10 +116,14 @@ export class Endpoint {
 function trackConnection(request) {
   let isConnected = false;
   request.once('socket', (socket) => {
-    if (socket.connecting) socket.once('encrypted' in socket ? 'secureConnect' : 'connect', () => (isConnected = true));
-    else if (socket.writable && !socket.readableEnded) isConnected = true;
-    // The agent also hands out an idle connection whose end it has just read.
-    else request.destroy(new Error('the idle connection was closed'));
+    if (socket.connecting) {
+      socket.once('encrypted' in socket ? 'secureConnect' : 'connect', () => (isConnected = true));
+    } else if (socket.writable && !socket.readableEnded) {
+      isConnected = true;
+    } else {
+      // The agent also hands out an idle connection whose end it has just read.
+      request.destroy(new Error('the idle connection was closed'));
+    }
   });
   return () => isConnected;
 }
@@ -125,6 +137,7 @@ async function read(response, changes) {
   const body = await text(response);
   if (status === 204) return {};
   if (status >= 200 && status < 300) return JSON.parse(body);
+
   const retryAfterMs = Number(headers['retry-after']) * 1000 || undefined;
   throw errorOf(errorBody(status, body), changes, { status, retryAfterMs });
 }

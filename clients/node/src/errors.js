@@ -4,7 +4,7 @@
 const EXCERPT_MAX = 200;
 
 /** Codes with which a process fails any request for now. */
-const PASSING = ['unavailable', 'timeout', 'rate_limited'];
+const TRANSIENT_CODES = ['unavailable', 'timeout', 'rate_limited'];
 
 /** Codes for responses that are not from Switchboard, but from a proxy. */
 const FOREIGN_CODES = new Map([
@@ -69,8 +69,10 @@ export class HandlerError extends Error {
 export function errorOf(body, changes, head) {
   const { code, message, applied } = body.error;
   const mayHaveApplied = applied ? applied === 'unknown' : changes && code === 'timeout';
-  const ownCode = mayHaveApplied ? 'unknown' : PASSING.includes(code) ? 'unavailable' : code;
-  return new SwitchboardError(ownCode, message, { ...head, body });
+  const details = { ...head, body };
+
+  if (mayHaveApplied) return new SwitchboardError('unknown', message, details);
+  return new SwitchboardError(TRANSIENT_CODES.includes(code) ? 'unavailable' : code, message, details);
 }
 
 /**
@@ -85,6 +87,7 @@ export function errorBody(status, text) {
   } catch {
     // Not the format of the API.
   }
+
   // A proxy that answers 5xx may have passed the request on.
   const code = FOREIGN_CODES.get(status) ?? (status >= 500 ? 'timeout' : 'bad_request');
   const excerpt = JSON.stringify(text.slice(0, EXCERPT_MAX));

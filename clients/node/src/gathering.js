@@ -5,6 +5,7 @@
 import { nextTick } from 'node:process';
 import { clearTimeout, setTimeout } from 'node:timers';
 import { SwitchboardError, errorOf, isTransient } from './errors.js';
+import { PushQueue } from './push-queue.js';
 
 /** @import { Request } from './endpoint.js' */
 
@@ -42,10 +43,12 @@ const PLAIN_KEY = /^(?! )[^\p{Cc}\p{Cs}]+(?<! )$/u;
  * Push as a part of a gathered request.
  * @typedef {object} Item
  * @property {string} text JSON
+ * @property {number} bytes
  * @property {string} query
  * @property {number} timeoutMs
  * @property {string} group equal for pushes that wait for the same things
  * @property {AbortSignal} [signal]
+ * @property {Item | undefined} next link of the queue
  */
 
 /**
@@ -60,22 +63,25 @@ export function itemOf({ kind, name }, fields, { body, query, idempotencyKey, si
   const timeoutMs = fields.timeout_ms ?? TIMEOUT_MS;
   const isQuick = (ack === 'written' || ack === 'none') && timeoutMs <= TIMEOUT_MS && !ratePerS;
   if (!isQuick || typeof idempotencyKey !== 'string' || !PLAIN_KEY.test(idempotencyKey)) return undefined;
+
   const head = JSON.stringify({ [kind]: `${name}`, idempotency_key: idempotencyKey });
-  if (body.length <= '{}'.length || Buffer.byteLength(head) + body.length > ITEM_BYTES_MAX) return undefined;
+  const bytes = Buffer.byteLength(head) + body.length;
+  if (body.length <= '{}'.length || bytes > ITEM_BYTES_MAX) return undefined;
+
   // A request waits for the store if one of its pushes does. Without `store`, the rule of a topic
   // decides that, and only the cluster knows the rules.
-  const receivers = kind !== 'topic' ? 'users' : typeof store === 'boolean' ? 'topics' : `topic ${name}`;
+  let receivers = 'users';
+  if (kind === 'topic') receivers = typeof store === 'boolean' ? 'topics' : `topic ${name}`;
   const group = `${ack} ${timeoutMs} ${store === true} ${query} ${receivers}`;
-  return { text: `${head.slice(0, -1)},${body.toString('utf8', 1)}`, query, timeoutMs, group, signal };
+
+  const text = `${head.slice(0, -1)},${body.toString('utf8', 1)}`;
+  return { text, bytes, query, timeoutMs, group, signal, next: undefined };
 }
 
 /** Calls that start together. */
 class Batch {
-  /**
-   * Items whose calls have not left, in the order of the calls.
-   * @type {Set<Item>}
-   */
-  items = new Set();
+  /** Number of the calls that have not returned. */
+  calls = 0;
   /** Items of the request. @type {Item[]} */
   sent = [];
   startedAt = Infinity;
@@ -108,7 +114,7 @@ class Batch {
    * @returns {Promise<any>}
    */
   add(item) {
-    this.items.add(item);
+    this.calls++;
     return new Promise((resolve, reject) => this.unanswered.set(item, { resolve, reject }));
   }
 
@@ -141,6 +147,7 @@ class Batch {
  * @typedef {object} Lane
  * @property {string} key
  * @property {Batch} [open] batch that takes further calls
+ * @property {PushQueue<Item>} queue its waiting items are those of the open batch
  * @property {Set<Batch>} started
  * @property {boolean} [isReviewed] whether the open batch is looked at when this tick ends
  * @property {NodeJS.Timeout} [timer]
@@ -167,11 +174,16 @@ export class Gatherer {
   async send(item, withinMs, sendAlone) {
     item.signal?.throwIfAborted();
     if (!(withinMs >= item.timeoutMs + MARGIN_MS) || this.#itemsMax() < 2) return sendAlone();
+
     const lane = this.#lane(`${withinMs} ${item.group}`);
-    const batch = (lane.open ??= new Batch(item.query, withinMs));
+    lane.open ??= new Batch(item.query, withinMs);
+    const batch = lane.open;
     const answered = batch.add(item);
-    if (batch.items.size >= this.#itemsMax()) this.#start(lane, batch);
+    lane.queue.push(item);
+
+    if (lane.queue.length >= this.#itemsMax()) this.#start(lane, batch);
     else this.#review(lane);
+
     try {
       const result = await unlessAborted(answered, item.signal);
       return result ? answerOf(result) : await sendAlone();
@@ -190,7 +202,7 @@ export class Gatherer {
 
   /** @param {string} key */
   #lane(key) {
-    const lane = this.#lanes.get(key) ?? { key, started: new Set() };
+    const lane = this.#lanes.get(key) ?? { key, queue: new PushQueue(), started: new Set() };
     this.#lanes.set(key, lane);
     return lane;
   }
@@ -202,11 +214,13 @@ export class Gatherer {
    */
   #review(lane) {
     if (lane.isReviewed) return;
+
     lane.isReviewed = true;
     nextTick(() => {
       lane.isReviewed = false;
       const { open } = lane;
       if (!open) return;
+
       const ms = holdMs(lane.started);
       if (ms === 0) this.#start(lane, open);
       else lane.timer ??= setTimeout(() => this.#start(lane, open), ms);
@@ -222,9 +236,13 @@ export class Gatherer {
     lane.started.add(batch);
     batch.startedAt = performance.now();
 
-    this.#request(batch).then(
-      () => batch.unanswered.forEach(({ resolve }) => resolve()),
-      (error) => batch.unanswered.forEach(({ reject }) => reject(error)),
+    this.#request(batch, lane.queue.takeBatch()).then(
+      () => {
+        for (const { resolve } of batch.unanswered.values()) resolve();
+      },
+      (error) => {
+        for (const { reject } of batch.unanswered.values()) reject(error);
+      },
     );
   }
 
@@ -234,23 +252,33 @@ export class Gatherer {
    * @param {Item} item
    */
   #leave(lane, batch, item) {
-    batch.items.delete(item);
-    if (batch.items.size > 0) return;
+    if (lane.open === batch) lane.queue.retain((other) => other !== item);
+    else lane.queue.complete(item);
+
+    batch.calls--;
+    if (batch.calls > 0) return;
+
     // A response with all results is about to end, and its connection can be used again.
     if (batch.lacksResults) batch.request?.abort();
     lane.started.delete(batch);
     if (lane.open === batch) close(lane);
+
     if (lane.open) this.#review(lane);
-    else if (lane.started.size === 0) this.#lanes.delete(lane.key);
+    else if (lane.queue.isIdle) this.#lanes.delete(lane.key);
   }
 
-  /** @param {Batch} batch */
-  async #request(batch) {
-    const items = [...batch.items].filter(({ signal }) => !signal?.aborted);
+  /**
+   * @param {Batch} batch
+   * @param {Item[]} queued
+   */
+  async #request(batch, queued) {
+    const items = queued.filter(({ signal }) => !signal?.aborted);
     if (items.length < 2) return;
 
     batch.sent = items;
-    const { signal } = (batch.request = new AbortController());
+    batch.request = new AbortController();
+
+    const { signal } = batch.request;
     const body = Buffer.from(`{"independent":[${items.map(({ text }) => text).join(',')}]}`);
     const path = `/v1/push:batch${batch.query}`;
     const onLine = batch.takeLine.bind(batch);
@@ -261,6 +289,7 @@ export class Gatherer {
       if (batch.lacksResults) throw new SwitchboardError('unknown', 'the response lacks results');
     } catch (error) {
       if (!(error instanceof SwitchboardError) || isTransient(error)) throw error;
+
       // Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
       const itemsMax = Math.min(this.#itemsMax(), error.status === 413 ? Math.floor(items.length / 2) : 1);
       this.#lowered = { itemsMax, until: performance.now() + REFUSAL_MS };
@@ -275,7 +304,8 @@ export class Gatherer {
  */
 function close(lane) {
   clearTimeout(lane.timer);
-  lane.open = lane.timer = undefined;
+  lane.timer = undefined;
+  lane.open = undefined;
 }
 
 /**
@@ -285,7 +315,7 @@ function close(lane) {
 function holdMs(started) {
   const since = performance.now() - HOLD_MS;
   const recent = [...started].filter(({ startedAt }) => startedAt > since);
-  const calls = recent.reduce((sum, { items }) => sum + items.size, 0);
+  const calls = recent.reduce((sum, batch) => sum + batch.calls, 0);
   return calls < BUSY_CALLS ? 0 : Math.max(...recent.map(({ startedAt }) => startedAt)) - since;
 }
 

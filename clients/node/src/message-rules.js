@@ -24,8 +24,10 @@ import { userNames } from './users.js';
 /** @param {MessageRuleOptions} rule */
 export function ruleBody({ topics, users, count, ageMs, bytes }) {
   // JSON writes other numbers as null, which stands for the default.
-  for (const [name, limit] of Object.entries({ count, ageMs, bytes }))
+  for (const [name, limit] of Object.entries({ count, ageMs, bytes })) {
     if (limit !== undefined && !Number.isFinite(limit)) throw new TypeError(`${name}: not a finite number`);
+  }
+
   return { topics, users: users && userNames(users), count, age_s: ageMs && Math.ceil(ageMs / 1000), bytes };
 }
 

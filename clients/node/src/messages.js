@@ -39,12 +39,14 @@ export async function readMessages(readPage, { since, last, limit = Infinity }) 
   /** @type {MessageRange} */
   let start = since ? { since } : { last };
   const wanted = Math.min(limit, start.last || Infinity);
+
   const messages = [];
   let recovered = true;
   for (;;) {
     const page = await readPage({ ...start, limit: Math.min(PAGE, wanted - messages.length) });
     messages.push(...page.messages.map(messageOf));
     recovered &&= page.recovered;
+
     const { position, more } = page;
     if (!more || messages.length >= wanted) return { messages, position, more, recovered };
     start = { since: position };

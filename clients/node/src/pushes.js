@@ -115,6 +115,7 @@ export function checkPush(push, options, names, optionNames = NAMES.pushOptions)
   checkNames(push, names);
   checkNames(push, NAMES.message, options);
   if (options === undefined) return;
+
   checkNames(options, { known: optionNames.known, unsupported: names.unsupported });
   checkNames(options, optionNames, push);
 }
@@ -152,6 +153,7 @@ export function pushResult(answer, attempts) {
   /** @type {any} */
   const result = sent(answer, attempts);
   if (result.error) return result;
+
   if (answer.sessions) result.sessions = answer.sessions;
   // Renaming is slow, and only one field of a receipt needs it.
   result.results = answer.results.map((/** @type {any} */ one) => (one.reply_error ? camelCased(one) : one));
@@ -178,8 +180,10 @@ export function itemResult(answer, attempts) {
  */
 export function userResult(entry, { id, revision, stale }, attempts) {
   const code = entry.outcome;
-  if (['delivered', 'partial', 'failed', 'accepted'].includes(code))
+  if (['delivered', 'partial', 'failed', 'accepted'].includes(code)) {
     return sent({ id, revision, stale, ...entry }, attempts);
+  }
+
   return errorResult(
     errorOf({ ...entry, error: { code, message: `the result for this user is ${code}` } }, true),
     attempts,
@@ -194,8 +198,9 @@ export function userResult(entry, { id, revision, stale }, attempts) {
 export function errorResult(error, { idempotencyKey, lost }) {
   const { code, body } = error;
   if (lost) return unknown(error.message, idempotencyKey);
-  if (code === 'offline')
+  if (code === 'offline') {
     return { outcome: 'offline', offline: true, queued: body.queued ?? 0, asOfRevision: body.as_of_revision };
+  }
   return isTransient(error) ? { outcome: error.code, error, idempotencyKey } : { outcome: 'refused', error };
 }
 
@@ -207,6 +212,7 @@ export function errorResult(error, { idempotencyKey, lost }) {
 function sent(answer, { idempotencyKey, lost }) {
   const { id, outcome, delivered = 0, failed = 0, queued = 0, revision, stale, position, offline } = answer;
   if (lost && outcome === 'failed' && !position) return unknown('no connection was reached', idempotencyKey);
+
   const isStale = stale && (outcome === 'delivered' || outcome === 'accepted');
   const replyErrors = answer.reply_errors ?? 0;
   const result = { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, replyErrors, revision };

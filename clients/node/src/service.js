@@ -183,8 +183,10 @@ export class Service {
     const body = { users: userNames(users), ...pushBody(push) };
     // The result for an object is under its text.
     const keys = users.map((user) => (typeof user === 'object' ? /** @type {U} */ (userName(user)) : user));
+
     const pushed = await this.#push('/v1/users:push', body, push.timeoutMs, options);
     if ('outcome' in pushed) return byUser(keys, () => pushed);
+
     const { answer } = pushed;
     const entries = new Map(answer.results.map((/** @type {any} */ entry) => [entry.user, entry]));
     return byUser(keys, (name) => userResult(entries.get(name), answer, pushed));
@@ -198,15 +200,18 @@ export class Service {
    */
   async pushBatch(items, options) {
     for (const item of items) checkPush(item, options, NAMES.item);
+
     const body = (/** @type {Push & { user?: UserId, connection?: string, topic?: string }} */ item) => ({
       user: optionalUserName(item.user),
       connection: item.connection,
       topic: item.topic,
       ...pushBody(item),
     });
+
     const waitMs = items.reduce((longest, { timeoutMs = 0 }) => Math.max(longest, timeoutMs), 0);
     const pushed = await this.#push('/v1/push:batch', { items: items.map(body) }, waitMs, options);
     if ('outcome' in pushed) return items.map(() => pushed);
+
     const { results, stale } = pushed.answer;
     return results.map((/** @type {object} */ item) => itemResult({ stale, ...item }, pushed));
   }
@@ -327,7 +332,9 @@ export class Service {
    * @returns {Promise<TopicMembers>}
    */
   async members(topic, options) {
-    const [members, unknown] = [/** @type {TopicMembers['members']} */ ([]), new Set()];
+    /** @type {TopicMembers['members']} */
+    const members = [];
+    const unknown = new Set();
     for await (const page of this.#pages(`/v1/topics/${segment(topic)}/members`, options)) {
       members.push(...page.members);
       for (const gateway of page.unknown) unknown.add(gateway);
@@ -368,13 +375,8 @@ export class Service {
   async disconnect(user, options = {}) {
     checkNames(options, NAMES.disconnect);
     const { code, reason, devices, except, timeoutMs } = options;
-    return this.#control(
-      user,
-      'disconnect',
-      { code, reason, devices, except, timeout_ms: timeoutMs },
-      options,
-      timeoutMs,
-    );
+    const body = { code, reason, devices, except, timeout_ms: timeoutMs };
+    return this.#control(user, 'disconnect', body, options, timeoutMs);
   }
 
   /**
@@ -416,9 +418,11 @@ export class Service {
    */
   async bans(options = {}) {
     checkNames(options, NAMES.bans);
+
     const bans = [];
-    for await (const page of this.#pages('/v1/bans', options, { user: optionalUserName(options.user) }))
+    for await (const page of this.#pages('/v1/bans', options, { user: optionalUserName(options.user) })) {
       bans.push(...page.bans);
+    }
     return bans;
   }
 
@@ -498,6 +502,7 @@ export class Service {
     const parts = { body: json(body), query: query(freshness(options)), idempotencyKey, signal };
     const item = receiver && itemOf(receiver, body, parts);
     const request = { method: 'POST', path: path + parts.query, body: parts.body, headers, item };
+
     try {
       return {
         ...(await this.#cluster.call({ ...request, changes: true, isPush: true, waitMs, deadlineMs, signal })),
@@ -518,6 +523,7 @@ export class Service {
    */
   async #read(path, options = {}, { body, parameters } = {}) {
     checkNames(options, NAMES.read);
+
     const { deadlineMs, signal } = options;
     const request = { path: path + query({ ...freshness(options), ...parameters }), deadlineMs, signal };
     return (await this.#cluster.call(body ? { ...request, method: 'POST', body: json(body) } : request)).answer;

@@ -40,13 +40,17 @@ const SYNONYMS = new Map(
  */
 export function checkNames(options, { known, unsupported = [] }, elsewhere) {
   if (options && Symbol.iterator in Object(options)) throw new TypeError('options: an object with names is needed');
+
   for (const name in Object(options)) {
     if (known.includes(name) || Object(options)[name] === undefined) continue;
+
     const meant = known.find((one) => isNear(name, one));
     if (meant && !has(options, meant)) throw new TypeError(`unknown option \`${name}\`; did you mean \`${meant}\`?`);
+
     const dropped = meant ? undefined : unsupported.find((one) => isNear(name, one));
-    if (dropped && has(options, name) && !has(elsewhere, dropped))
+    if (dropped && has(options, name) && !has(elsewhere, dropped)) {
       throw new TypeError(`option \`${name}\`: this argument can't apply it; it takes \`${known.join('`, `')}\``);
+    }
   }
 }
 
@@ -72,6 +76,7 @@ function isNear(name, known) {
   const meant = letters(known);
   const hasUnit = /(Ms|PerS)$/.test(known);
   if (hasUnit && stem(written) === stem(meant)) return true;
+
   const spellings = [meant, ...(SYNONYMS.get(known) ?? []).map(letters)];
   return spellings.some((one) => isMistyped(written, one) || (hasUnit && stem(written) === one));
 }
@@ -86,8 +91,8 @@ function letters(name) {
  * @param {string} meant
  */
 function isMistyped(written, meant) {
-  const errorsMax = written[0] !== meant[0] || meant.length < 4 ? 0 : meant.length < 10 ? 1 : 2;
-  return isWithin(written, meant, errorsMax);
+  if (written[0] !== meant[0] || meant.length < 4) return written === meant;
+  return isWithin(written, meant, meant.length < 10 ? 1 : 2);
 }
 
 /**
@@ -101,6 +106,7 @@ function isWithin(from, to, errors) {
   if (from === to) return true;
   if (errors === 0 || Math.abs(from.length - to.length) > errors) return false;
   if (from[0] === to[0]) return isWithin(from.slice(1), to.slice(1), errors);
+
   const rest = (/** @type {number} */ a, /** @type {number} */ b) => isWithin(from.slice(a), to.slice(b), errors - 1);
   return rest(1, 0) || rest(0, 1) || rest(1, 1) || (from[0] === to[1] && from[1] === to[0] && rest(2, 2));
 }

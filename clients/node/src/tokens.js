@@ -54,10 +54,12 @@ export class TokenSigner {
   constructor(settings) {
     checkNames(settings, NAMES.signer);
     const { secret, privateKey, keyId, app, audience, issuer } = settings;
+
     this.#key = keyOf(secret, privateKey);
     const kind = this.#key.asymmetricKeyDetails?.namedCurve ?? this.#key.asymmetricKeyType ?? this.#key.type;
     const algorithm = ALGORITHMS.get(kind);
     if (!algorithm) throw new TypeError(`privateKey: gateways accept no key of the type ${kind}`);
+
     this.#hash = algorithm.hash;
     this.#header = encode({ alg: algorithm.alg, typ: 'JWT', kid: keyId });
     this.#claims = { app, aud: audience, iss: issuer };
@@ -97,10 +99,12 @@ export class TokenSigner {
     const sub = Number.isSafeInteger(user) ? user : userName(user);
     // JSON writes other numbers as null.
     if (!Number.isFinite(ttlMs)) throw new TypeError('ttlMs: not a finite number');
+
     const now = Date.now();
     // Without `iat`, a gateway refuses every token of a user who was once logged out.
     const times = { iat: now / 1000, exp: Math.ceil((now + ttlMs) / 1000) };
     const signed = `${this.#header}.${encode({ sub, ...times, ...this.#claims, ...rights })}`;
+
     const signature =
       this.#key.type === 'secret'
         ? createHmac('sha256', this.#key).update(signed).digest()

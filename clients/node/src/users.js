@@ -21,8 +21,10 @@ import { inspect } from 'node:util';
 export function userName(user) {
   if (typeof user === 'string') return user;
   if (typeof user === 'bigint' || Number.isSafeInteger(user)) return `${user}`;
+
   const text = typeof user === 'object' && user !== null ? ownText(user) : undefined;
   if (text !== undefined) return text;
+
   const shown = inspect(user, { depth: 0, breakLength: Infinity, maxArrayLength: 4, maxStringLength: 32 });
   throw new TypeError(`user: expected a string or an integer, not ${shown.slice(0, 100)}`);
 }

@@ -37,6 +37,7 @@ export class Watch {
     this.#cluster = cluster;
     this.#mark = mark;
     this.#filters = { types: types?.join(','), user: optionalUserName(user), prefix, offline_after_ms: offlineAfterMs };
+
     if (!(signal instanceof AbortSignal)) return;
     if (signal.aborted) this.close();
     else signal.addEventListener('abort', () => this.close(), { once: true, signal: this.#closing.signal });
@@ -66,10 +67,13 @@ export class Watch {
         yield* this.#follow(signal);
       } catch (error) {
         if (signal.aborted) return;
-        if (error instanceof SwitchboardError && error.code === 'compacted')
+        if (error instanceof SwitchboardError && error.code === 'compacted') {
           yield this.#skip(error.body.oldest_revision);
-        else if (!isTransient(error)) throw error;
+        } else if (!isTransient(error)) {
+          throw error;
+        }
       }
+
       if (this.#mark !== mark) failures = 0;
     }
   }
@@ -89,13 +93,16 @@ export class Watch {
     });
     this.#stream = answer;
     if (signal.aborted) answer.destroy();
+
     for await (const line of lines(answer)) {
       if (signal.aborted) return;
+
       const event = camelCased(JSON.parse(line));
       const isProgress = event.type === 'progress';
       this.#mark = event.mark ?? (isProgress ? `${event.revision}` : `${event.revision}.${event.n}`);
       if (!isProgress) yield { ...event, mark: this.#mark };
     }
+
     this.#cluster.rotate();
   }
 

@@ -28,8 +28,9 @@ export class WebhookVerifier {
     checkNames(options, NAMES.verifier);
     const { toleranceMs = 300_000 } = options;
     this.#keys = (typeof secrets === 'string' ? [secrets] : secrets).map(keyOf);
-    if (this.#keys.length === 0 || this.#keys.some((key) => key.length === 0))
+    if (this.#keys.length === 0 || this.#keys.some((key) => key.length === 0)) {
       throw new TypeError('secrets: missing or empty');
+    }
     this.#toleranceMs = toleranceMs;
   }
 
@@ -40,12 +41,16 @@ export class WebhookVerifier {
    * @returns {unknown}
    */
   verify(body, headers) {
-    const [id, timestamp] = [header(headers, 'webhook-id'), header(headers, 'webhook-timestamp')];
+    const id = header(headers, 'webhook-id');
+    const timestamp = header(headers, 'webhook-timestamp');
     const offered = header(headers, 'webhook-signature')
       .split(' ')
       .map((signature) => Buffer.from(signature));
-    if (!(Math.abs(Date.now() - Number(timestamp) * 1000) <= this.#toleranceMs))
+
+    if (!(Math.abs(Date.now() - Number(timestamp) * 1000) <= this.#toleranceMs)) {
       throw refusal('webhook-timestamp is not recent');
+    }
+
     const isGenuine = this.#keys.some((key) => {
       const expected = Buffer.from(
         `v1,${createHmac('sha256', key).update(`${id}.${timestamp}.`).update(body).digest('base64')}`,
@@ -53,6 +58,7 @@ export class WebhookVerifier {
       return offered.some((signature) => signature.length === expected.length && timingSafeEqual(signature, expected));
     });
     if (!isGenuine) throw refusal('no signature matches');
+
     return JSON.parse(typeof body === 'string' ? body : new TextDecoder().decode(body));
   }
 

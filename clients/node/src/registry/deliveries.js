@@ -71,8 +71,10 @@ export class Deliveries {
     // A process that sends without waiting would not learn that it has used a key twice.
     const isUnchecked = ack === 'none' && kind === 'session';
     const fingerprint = keyed ? (isUnchecked ? 1 : fingerprintOf(message)) : undefined;
+
     const expiry = ack === 'client' ? new AbortController() : undefined;
     if (expiry) setMaxListeners(0, expiry.signal);
+
     const outcomes = targets.map((target) => {
       if ('status' in target) return target;
       const write = () => this.#writeTo(target.client, message, expiry?.signal);
@@ -145,15 +147,22 @@ function within(outcomes, ms, expiry) {
     let open = 0;
     const receipts = outcomes.map((outcome, index) => {
       if (!(outcome instanceof Promise)) return outcome;
+
       open++;
       outcome.then((receipt) => {
         receipts[index] = receipt;
-        if (--open > 0) return;
+        open--;
+        if (open > 0) return;
+
         clearTimeout(timer);
         resolve(receipts);
       });
       return RECEIPTS.timeout;
     });
-    const timer = setTimeout(() => (resolve([...receipts]), expiry?.abort()), ms);
+
+    const timer = setTimeout(() => {
+      resolve([...receipts]);
+      expiry?.abort();
+    }, ms);
   });
 }

@@ -34,7 +34,13 @@ export class Dispatcher {
     this.#calls = calls;
     this.#log = log;
     this.#deliveries = new Deliveries(log.error);
-    if (onMessage) this.#process = { serial: 0, client: { push: (it) => (log.guard(() => onMessage(it)), true) } };
+    if (!onMessage) return;
+
+    const push = (/** @type {Message} */ message) => {
+      log.guard(() => onMessage(message));
+      return true;
+    };
+    this.#process = { serial: 0, client: { push } };
   }
 
   /**
@@ -127,9 +133,11 @@ export class Dispatcher {
     /** @type {Set<Entry>} */
     const reached = new Set();
     const parts = push.topics.map((topic) => {
-      const entries = [...this.#session.topics.members(topic)].filter((one) => !reached.has(one) && reached.add(one));
+      const entries = [...this.#session.topics.members(topic)].filter((entry) => !reached.has(entry));
+      for (const entry of entries) reached.add(entry);
       return entries.length > 0 ? this.#broadcast(push, topic, entries) : undefined;
     });
+
     const all = await Promise.all(parts);
     const sum = (/** @type {keyof Counts} */ name) => all.reduce((total, part) => total + (part?.[name] ?? 0), 0);
     return { delivered: sum('delivered'), acked: sum('acked'), failed: sum('failed'), excepted: sum('excepted') };
@@ -149,8 +157,10 @@ export class Dispatcher {
     );
     const excepted = except && new Set(except.map((id) => this.#session.find(id)));
     const targets = (excepted ? meant.filter((one) => !excepted.has(one)) : meant).map((one) => this.#target(one));
+
     return andThen(this.#deliveries.write(push, messageOf(push, topic), targets), (receipts) => {
-      const [acked, written] = [count(receipts, 'acked'), count(receipts, 'written')];
+      const acked = count(receipts, 'acked');
+      const written = count(receipts, 'written');
       const delivered = acked + written;
       return { delivered, acked, failed: receipts.length - delivered, excepted: meant.length - targets.length };
     });
@@ -163,6 +173,7 @@ export class Dispatcher {
   #target(entry) {
     if (!entry) return { status: 'gone' };
     if (this.#session.serves(entry)) return entry;
+
     this.#session.skip(entry);
     return { status: 'fenced' };
   }
@@ -171,8 +182,13 @@ export class Dispatcher {
   tellMissed({ connections = [], topics = [], all }) {
     const session = this.#session;
     const entries = new Set(all ? session.sockets.values() : connections.map((id) => session.find(id)));
-    for (const topic of topics) for (const entry of session.topics.members(topic)) entries.add(entry);
-    for (const entry of entries) if (entry) this.#log.guard(() => entry.client.missed());
+    for (const topic of topics) {
+      for (const entry of session.topics.members(topic)) entries.add(entry);
+    }
+
+    for (const entry of entries) {
+      if (entry) this.#log.guard(() => entry.client.missed());
+    }
   }
 }
 

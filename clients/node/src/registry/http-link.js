@@ -50,6 +50,7 @@ export class HttpLink {
   async push(target, push, options) {
     const result = pushWith(this.#service, target, push, options);
     this.#pushes.add(result);
+
     try {
       return await result;
     } catch (error) {
@@ -64,6 +65,7 @@ export class HttpLink {
     this.#session.onChange();
     await Promise.allSettled([this.#running, ...this.#pushes]);
     this.#service.close();
+
     // Without this request, the users would be online until the lease is over.
     const end = { method: 'DELETE', path: `/v1/sessions/${this.#session.id}`, body: json({ fenced: true }) };
     if (this.#session.id) await this.#cluster.call(end).catch(this.#log.error);
@@ -89,6 +91,7 @@ export class HttpLink {
     const answer = await this.#cluster.attempt({ method: 'POST', path: '/v1/sessions:sync', body });
     this.#session.renew(answer, sentAt, batch);
     if (!answer.error) return;
+
     this.#cluster.rotate();
     throw new Error(answer.error.message);
   }
@@ -97,9 +100,13 @@ export class HttpLink {
   async #idle() {
     const session = this.#session;
     if (session.hasUnsent || session.isClosed) return;
+
     await new Promise((resolve) => {
       const timer = setTimeout(resolve, session.pauseMs);
-      session.onChange = () => resolve(clearTimeout(timer));
+      session.onChange = () => {
+        clearTimeout(timer);
+        resolve(undefined);
+      };
     });
   }
 }

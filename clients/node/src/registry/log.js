@@ -3,8 +3,11 @@
 /** Minimum time between two lines about the same kind of refusal. */
 const REPEAT_MS = 60_000;
 
-/** Interval at which the event loop is checked, and the delay from which it counts as blocked. */
-const [PULSE_MS, BLOCKED_MS] = [500, 1000];
+/** Interval at which the event loop is checked. */
+const PULSE_MS = 500;
+
+/** Delay from which the event loop counts as blocked. */
+const BLOCKED_MS = 1000;
 
 export class Log {
   #onError;
@@ -66,6 +69,7 @@ export class Log {
   refusal(kind, error) {
     const now = performance.now();
     if (now - (this.#refusals.get(kind) ?? -Infinity) < REPEAT_MS) return error;
+
     this.#refusals.set(kind, now);
     this.error(error);
     return error;

@@ -53,16 +53,25 @@ export class OpenCalls {
     if (!client.answerCall) return { status: 'unsupported' };
     if (this.#count >= this.#max || open.size >= PER_SOCKET_MAX) return { status: 'busy' };
     if (caller?.aborted) return { status: 'timeout' };
+
     const handler = new AbortController();
     /** @type {End} */
     let end = () => {};
     /** @type {Promise<CallStatus>} */
-    const ended = new Promise((resolve) => (end = (status, reason) => (resolve({ status }), handler.abort(reason))));
+    const ended = new Promise((resolve) => {
+      end = (status, reason) => {
+        resolve({ status });
+        handler.abort(reason);
+      };
+    });
+
     const cancel = () => end('timeout', 'cancelled');
     const timer = setTimeout(end, timeoutMs, 'timeout', 'timeout');
     caller?.addEventListener('abort', cancel);
-    this.#bySerial.set(serial, open.add(end));
+    open.add(end);
+    this.#bySerial.set(serial, open);
     this.#count++;
+
     try {
       return await Promise.race([ended, this.#answer(client, { id, event, data, timeoutMs, granted }, handler.signal)]);
     } finally {
@@ -96,8 +105,10 @@ export class OpenCalls {
     try {
       return answered({ reply: (await client.answerCall?.(call, signal)) ?? null });
     } catch (error) {
-      if (error instanceof HandlerError)
+      if (error instanceof HandlerError) {
         return answered({ error: { code: error.code, message: error.message, data: error.data } });
+      }
+
       if (!signal.aborted) this.#report(error);
       return { status: 'disconnected' };
     }

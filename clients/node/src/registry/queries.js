@@ -50,8 +50,14 @@ export async function answerQuery(session, log, body, signal) {
  */
 function nextChange(topics, name, timeoutMs, signal) {
   return new Promise((resolve) => {
-    const end = () => (clearTimeout(timer), unwatch(), resolve());
-    const [timer, unwatch] = [setTimeout(end, timeoutMs), topics.watch(name, end)];
+    const end = () => {
+      clearTimeout(timer);
+      unwatch();
+      resolve();
+    };
+
+    const timer = setTimeout(end, timeoutMs);
+    const unwatch = topics.watch(name, end);
     signal.addEventListener('abort', end);
   });
 }
@@ -63,6 +69,7 @@ function nextChange(topics, name, timeoutMs, signal) {
 function members(topics, { topic, limit, after }) {
   const later = [...topics.members(topic)].filter(({ serial, anonymous }) => !anonymous && serial > (after ?? 0));
   later.sort((a, b) => a.serial - b.serial);
+
   const page = [];
   let bytes = 0;
   for (const { serial, fields } of later) {
@@ -71,6 +78,7 @@ function members(topics, { topic, limit, after }) {
     bytes += Buffer.byteLength(JSON.stringify(member));
     page.push(member);
   }
+
   return { members: page, more: later.length > page.length, count: topics.count(topic), version: topics.version(topic) };
 }
 
@@ -81,9 +89,13 @@ function members(topics, { topic, limit, after }) {
 function largestTopics(session, { prefix = '', limit, connections }) {
   /** @type {Map<string, number>} */
   const counts = new Map();
-  if (!connections) for (const { name } of session.topics.all()) counts.set(name, session.topics.count(name));
-  for (const id of new Set(connections))
+  if (!connections) {
+    for (const { name } of session.topics.all()) counts.set(name, session.topics.count(name));
+  }
+  for (const id of new Set(connections)) {
     for (const name of session.find(id)?.topics?.keys() ?? []) counts.set(name, (counts.get(name) ?? 0) + 1);
+  }
+
   return [...counts]
     .filter(([name, count]) => count > 0 && name.startsWith(prefix))
     .sort(([a, countOfA], [b, countOfB]) => countOfB - countOfA || (a < b ? -1 : 1))
@@ -102,15 +114,24 @@ async function subscribe(session, log, entry, { topics, timeout_ms: timeoutMs })
   const memberships = topics.map((name) => session.join(entry, name));
   const current = () => memberships.filter((one) => entry.topics?.get(one.topic.name) === one);
   const isConfirmed = () => current().every(({ topic }) => topic.state === 'joined');
+
   let isLate = false;
-  const timer = setTimeout(() => ((isLate = true), session.resume(entry)), timeoutMs);
+  const timer = setTimeout(() => {
+    isLate = true;
+    session.resume(entry);
+  }, timeoutMs);
   const isOpen = await session.until(entry, () => isLate || isConfirmed());
   clearTimeout(timer);
   if (!isOpen) return 'gone';
+
   if (!isConfirmed() || memberships.some(({ refusal }) => refusal)) {
-    for (const membership of current()) if (--membership.claims === 0) session.leave(entry, membership.topic.name);
+    for (const membership of current()) {
+      membership.claims--;
+      if (membership.claims === 0) session.leave(entry, membership.topic.name);
+    }
     return 'refused';
   }
+
   const begun = added.filter((name) => entry.topics?.has(name));
   if (begun.length > 0) log.guard(() => entry.client.subscriptionsChanged?.(begun, true));
   return 'done';
@@ -123,7 +144,12 @@ async function subscribe(session, log, entry, { topics, timeout_ms: timeoutMs })
  * @param {Subscription} query
  */
 function unsubscribe(session, log, entry, { topics }) {
-  const ended = topics.filter((name) => session.leave(entry, name));
+  /** @type {string[]} */
+  const ended = [];
+  for (const name of topics) {
+    if (session.leave(entry, name)) ended.push(name);
+  }
+
   if (ended.length > 0) log.guard(() => entry.client.subscriptionsChanged?.(ended, false));
   return 'done';
 }

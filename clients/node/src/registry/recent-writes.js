@@ -8,18 +8,18 @@
 /** Least number of remembered writes, as in the gateways of Switchboard. */
 const WRITES_MAX = 65_536;
 
-/** Places of a table, which is at most half full. */
-const PLACES = 2 * WRITES_MAX;
+/** Slots of a table, which is at most half full. */
+const SLOTS = 2 * WRITES_MAX;
 
-/** Numbers in a place: the two halves of a key, and the fingerprint. */
+/** Numbers in a slot: the two halves of a key, and the fingerprint. */
 const WIDTH = 3;
 
 /** Usual outcome, which takes no further memory. @type {Receipt} */
 export const WRITTEN = { status: 'written' };
 
-/** Hash table with linear probing. A free place has the fingerprint 0. */
+/** Hash table with linear probing. A free slot has the fingerprint 0. */
 class Table {
-  numbers = new Int32Array(PLACES * WIDTH);
+  numbers = new Int32Array(SLOTS * WIDTH);
   /** Outcomes other than `WRITTEN`, by index. @type {Map<number, Outcome>} */
   outcomes = new Map();
   count = 0;
@@ -28,13 +28,13 @@ class Table {
   lastId = '';
 
   /**
-   * Index of the place that has this key, or else of the free one for it.
+   * Index of the slot that has this key, or else of the free one for it.
    * @param {number} high
    * @param {number} low
    */
   find(high, low) {
-    for (let place = Math.imul(high ^ low, 0x9e3779b1) >>> 15; ; place++) {
-      const at = (place % PLACES) * WIDTH;
+    for (let slot = Math.imul(high ^ low, 0x9e3779b1) >>> 15; ; slot++) {
+      const at = (slot % SLOTS) * WIDTH;
       if (!this.numbers[at + 2] || (this.numbers[at] === high && this.numbers[at + 1] === low)) return at;
     }
   }
@@ -62,6 +62,7 @@ export class RecentWrites {
       this.#high = mix(1, id, 0x5bd1e995);
       this.#low = mix(2, id, 0x2c1b3c6d);
     }
+
     const high = this.#high;
     const low = this.#low ^ serial;
     for (const table of this.#tables) {
@@ -69,13 +70,16 @@ export class RecentWrites {
       const earlier = table.numbers[at + 2];
       if (earlier) return earlier === fingerprint ? (table.outcomes.get(at) ?? WRITTEN) : { status: 'refused' };
     }
+
     const table = this.#tableWithRoom();
     const at = table.find(high, low);
     const outcome = write();
+
     table.numbers[at] = high;
     table.numbers[at + 1] = low;
     table.numbers[at + 2] = fingerprint;
-    if (table.count++ === 0) table.firstId = id;
+    if (table.count === 0) table.firstId = id;
+    table.count++;
     table.lastId = id;
     if (outcome !== WRITTEN) table.outcomes.set(at, outcome);
     return outcome;
@@ -85,8 +89,10 @@ export class RecentWrites {
     const tables = this.#tables;
     const newest = tables[0];
     if (newest && newest.count < WRITES_MAX) return newest;
+
     // A broadcast that began in older tables stays whole.
     while (tables.length > 1 && tables.at(-1)?.lastId !== newest?.firstId) tables.pop();
+
     const table = new Table();
     tables.unshift(table);
     return table;

@@ -102,8 +102,11 @@ function checked(user, { device, remote, meta, policy, per, max }) {
     per: [undefined, 'user', 'device'].includes(per),
     max: max === undefined || (Number.isInteger(max) && max > 0 && max < 2 ** 32),
   };
-  for (const [name, isValid] of Object.entries(validity))
+
+  for (const [name, isValid] of Object.entries(validity)) {
     if (!isValid) throw new TypeError(`${name}: invalid or too long`);
+  }
+
   const names = { user: user.toWellFormed(), device: device?.toWellFormed(), remote: remote?.toWellFormed() };
   return { ...names, meta: meta ? JSON.parse(metaText) : undefined, policy, per, max };
 }

@@ -105,22 +105,31 @@ export class Registry {
   constructor(settings) {
     checkNames(settings, NAMES.registry);
     const { apis, key, ca, gateway = defaultName(), url, deliverUrl, deliverSecret, deliverBatches } = settings;
-    if (!deliverUrl && (deliverSecret !== undefined || deliverBatches))
+    if (!deliverUrl && (deliverSecret !== undefined || deliverBatches)) {
       throw new TypeError('deliverSecret and deliverBatches need a deliverUrl');
+    }
     const { leaseMs = deliverUrl ? LEASE_MS.deliverUrl : LEASE_MS.stream, reattachMs } = settings;
     if (deliverUrl && reattachMs !== undefined) throw new TypeError('reattachMs has no effect with a deliverUrl');
-    const app = deliverUrl ? undefined : settings.app;
-    const log = (this.#log = new Log(settings.onError, settings.onRecovery));
+
+    const log = new Log(settings.onError, settings.onRecovery);
     const calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, log.error);
-    const session = (this.#session = new Session(calls, log, settings.onDrain));
-    const dispatcher = (this.#dispatcher = new Dispatcher(session, calls, log, settings.onMessage));
+    const session = new Session(calls, log, settings.onDrain);
+    const dispatcher = new Dispatcher(session, calls, log, settings.onMessage);
+    this.#log = log;
+    this.#session = session;
+    this.#dispatcher = dispatcher;
+
+    const app = deliverUrl ? undefined : settings.app;
     // Half a lease leaves time for a second request.
-    const cluster = (this.#cluster = new Cluster({ apis, key, app, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs }));
+    const cluster = new Cluster({ apis, key, app, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs });
+    this.#cluster = cluster;
+
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
       this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
       return;
     }
+
     if (settings.app) log.error(new Error('`app` is ignored: a session with a `deliverUrl` is in the default app'));
     // Earlier releases refuse the fields that they do not know, even with the value false.
     const batches = deliverBatches || undefined;
@@ -167,6 +176,7 @@ export class Registry {
   register(user, client, options = {}) {
     if (this.#session.isClosed) throw new Error('the registry is closed');
     checkNames(options, NAMES.registration);
+
     const entry = new Entry(this.#serial + 1, userName(user), client, options);
     this.#serial++;
     this.#session.add(entry);
@@ -217,17 +227,22 @@ export class Registry {
   async join({ serial }, topic) {
     const error = topicError(topic);
     if (error) throw this.#log.refusal('topic', error);
-    const [session, entry] = [this.#session, this.#session.sockets.get(serial)];
+    const session = this.#session;
+    const entry = session.sockets.get(serial);
     if (!entry) return false;
+
     const membership = session.join(entry, topic);
     const isMember = () => entry.topics?.get(topic) === membership;
     await session.until(entry, () => {
       if (!isMember()) return true;
       const isConfirmed = membership.topic.state === 'joined';
-      if (!(isConfirmed || session.isOutage) || !session.admit(entry)) return false;
+      const isDecided = isConfirmed || session.isOutage;
+      if (!isDecided || !session.admit(entry)) return false;
+
       membership.isEarly ||= !isConfirmed;
       return true;
     });
+
     if (membership.refusal) throw membership.refusal;
     return isMember();
   }
@@ -340,7 +355,9 @@ export class Registry {
   /** Stops serving everybody, completes open pushes, and ends the session. */
   async close() {
     this.#session.close();
-    await (this.#closing ??= this.#link.close());
+    this.#closing ??= this.#link.close();
+    await this.#closing;
+
     this.#cluster.close();
     this.#log.close();
   }
@@ -357,8 +374,10 @@ export class Registry {
       checkPush(push, options, names, NAMES.ownPushOptions);
       if ('user' in target) target = { user: userName(target.user) };
       if (!Object.values(target)[0]) throw new TypeError('a name is missing or empty');
+
       this.start();
       if (!this.#session.isClosed) return this.#link.push(target, push, options);
+
       const error = new SwitchboardError('unavailable', 'the registry is closed');
       const idempotencyKey = options?.idempotencyKey ?? randomUUID();
       return Promise.resolve({ outcome: 'unavailable', error, idempotencyKey });

@@ -4,8 +4,8 @@
  * One request at a time sends all changes, renews the lease, and brings back which sockets to
  * close. A failed request is sent again, so no change is lost, and none takes effect twice.
  */
-import { afterPatience } from './patience.js';
-import { Rivals, isLate, isTakeover } from './takeovers.js';
+import { setLoopTimeout } from './loop-timeout.js';
+import { SocketsByUser, isLate, isTakeover } from './takeovers.js';
 import { Topics } from './topics.js';
 
 /**
@@ -82,7 +82,7 @@ export class Session {
   /** Takeovers among them, with their sockets. @type {Map<SocketOperation, Entry>} */
   #takeovers = new Map();
   /** Sockets that get `missed` after the next response. @type {Set<Entry>} */
-  #behind = new Set();
+  #toNotify = new Set();
   /** @type {Map<Entry | undefined, ((value?: unknown) => void)[]>} */
   #waiters = new Map();
   #isClosed = false;
@@ -103,7 +103,7 @@ export class Session {
   }
 
   /** Whether the lease holds, and no socket waits for a grant that it had in an earlier session. */
-  get isWhole() {
+  get isFullyGranted() {
     return this.#ungranted.size === 0 && performance.now() < this.#serveUntil;
   }
 
@@ -120,6 +120,7 @@ export class Session {
   add(entry) {
     this.sockets.set(entry.serial, entry);
     if (entry.anonymous) return;
+
     this.#unsent.set(entry.serial, registration(entry));
     this.onChange();
   }
@@ -128,12 +129,18 @@ export class Session {
   remove(entry) {
     const { serial } = entry;
     if (!this.sockets.delete(serial)) return;
+
     this.#pending.delete(serial);
     this.#ungranted.delete(serial);
-    this.#behind.delete(entry);
+    this.#toNotify.delete(entry);
     for (const name of entry.topics?.keys() ?? []) this.topics.remove(entry, name);
+
     // A socket that comes and goes during an outage leaves nothing in the queue.
-    if (!entry.anonymous && !this.#unsent.delete(serial)) this.#unsent.set(serial, { op: 'unregister', serial });
+    if (!entry.anonymous) {
+      const wasUnsent = this.#unsent.delete(serial);
+      if (!wasUnsent) this.#unsent.set(serial, { op: 'unregister', serial });
+    }
+
     this.#calls.disconnect(serial);
     this.resume(entry);
     this.onChange();
@@ -156,6 +163,7 @@ export class Session {
    */
   leave(entry, name) {
     if (!this.topics.remove(entry, name)) return false;
+
     this.resume(entry);
     if (this.hasUnsent) this.onChange();
     return true;
@@ -200,7 +208,7 @@ export class Session {
    * @param {Entry} entry
    */
   skip(entry) {
-    if (entry.granted) this.#behind.add(entry);
+    if (entry.granted) this.#toNotify.add(entry);
   }
 
   /**
@@ -211,6 +219,7 @@ export class Session {
   async until(entry, holds) {
     while (entry ? this.sockets.has(entry.serial) : !this.#isClosed) {
       if (holds()) return true;
+
       const waiters = this.#waiters.get(entry) ?? [];
       this.#waiters.set(entry, waiters);
       await new Promise((resolve) => waiters.push(resolve));
@@ -227,7 +236,7 @@ export class Session {
   /** Starts the time after which a lack of results is an outage. */
   expectResults() {
     if (this.#isClosed) return;
-    this.#cancelOutage ??= afterPatience(OUTAGE_MS, () => {
+    this.#cancelOutage ??= setLoopTimeout(OUTAGE_MS, () => {
       this.isOutage = true;
       this.#resumeAll();
     });
@@ -264,15 +273,21 @@ export class Session {
     this.#renewEveryMs = answer.renew_every_ms;
     this.revision = answer.revision;
     if (answer.warning) this.#log.refusal('warning', new Error(answer.warning));
+
     if (answer.session !== this.id) this.#restart(answer.session);
     else if (batch) this.#apply(answer, batch);
     for (const request of answer.requests) this.release(request);
+
     // A socket without a grant gets the notice with that grant.
-    for (const entry of this.#behind) if (entry.granted) this.#log.guard(() => entry.client.missed());
-    this.#behind.clear();
+    for (const entry of this.#toNotify) {
+      if (entry.granted) this.#log.guard(() => entry.client.missed());
+    }
+    this.#toNotify.clear();
+
     const wasDraining = this.draining;
     this.draining = answer.draining;
     if (answer.draining && !wasDraining) this.#log.guard(() => this.#onDrain?.());
+
     this.#resumeAll();
   }
 
@@ -314,10 +329,11 @@ export class Session {
     const operations = this.topics.take(CHANGES_MAX);
     this.#isRejoining &&= this.topics.hasUnsent;
     if (this.#isRejoining) return operations;
+
     const max = operations.length + CHANGES_MAX;
     let bytes = 0;
-    /** @type {Rivals | undefined} */
-    let rivals;
+    /** @type {SocketsByUser | undefined} */
+    let byUser;
 
     for (const [serial, operation] of this.#unsent) {
       const entry = this.sockets.get(serial);
@@ -328,12 +344,13 @@ export class Session {
       this.#unsent.delete(serial);
 
       if (entry && isTakeover(entry) && isLate(entry)) {
-        rivals ??= new Rivals(this.sockets.values());
-        operations.push(...this.#supersede(rivals.olderThan(entry)));
+        byUser ??= new SocketsByUser(this.sockets.values());
+        operations.push(...this.#supersede(byUser.olderThan(entry)));
       }
 
       bytes += Buffer.byteLength(JSON.stringify(operation));
-      if (operations.push(operation) >= max || bytes >= SOCKETS_BYTES_MAX) break;
+      operations.push(operation);
+      if (operations.length >= max || bytes >= SOCKETS_BYTES_MAX) break;
     }
     return operations;
   }
@@ -362,12 +379,13 @@ export class Session {
     if (!error) {
       this.#endOutage();
       this.#inFlight = [];
-      ops.forEach((operation, index) => {
+      for (const [index, operation] of ops.entries()) {
         if ('serial' in operation) this.#settle(operation.serial, results[index] ?? {});
         else this.#settleTopic(operation, results[index] ?? {});
-      });
+      }
     }
-    pending.forEach((serial, index) => this.#settle(serial, { granted: granted[index] }));
+
+    for (const [index, serial] of pending.entries()) this.#settle(serial, { granted: granted[index] });
   }
 
   /**
@@ -377,24 +395,30 @@ export class Session {
   #restart(id) {
     const hadSession = this.id !== undefined;
     if (this.id && !this.#isClosed) this.#log.lostSession(this.id);
+
     this.id = id;
     this.#prefix = `c${id.slice(1)}-`;
     this.#seq = 0;
     if (this.sockets.size === 0) this.#endOutage();
+
     this.#pending.clear();
     this.#inFlight = [];
     this.#unsent.clear();
     this.topics.restart();
     this.#isRejoining = true;
+
     for (const entry of this.sockets.values()) {
       if (entry.anonymous) {
         for (const membership of entry.topics?.values() ?? []) membership.isEarly ||= hadSession;
         continue;
       }
+
       this.#ungranted.add(entry.serial);
-      Object.assign(entry, { granted: false, connection: undefined });
+      entry.granted = false;
+      entry.connection = undefined;
       this.#unsent.set(entry.serial, registration(entry));
     }
+
     // The connections of these calls have ended with their session.
     this.#calls.disconnectAll();
   }
@@ -407,13 +431,18 @@ export class Session {
   #settle(serial, { granted, pending, error }) {
     const entry = this.sockets.get(serial);
     if (!entry) return;
+
     if (error) {
       entry.owner = error.owner;
       this.#evict(entry, closeCodeOf(entry, error), error.code);
     } else if (granted) {
       // Between two sessions, and before the first grant, no push was sent here.
-      if (entry.served && !entry.granted) this.#behind.add(entry);
-      Object.assign(entry, { granted: true, served: true, since: granted, connection: this.#prefix + serial });
+      if (entry.served && !entry.granted) this.#toNotify.add(entry);
+
+      entry.granted = true;
+      entry.served = true;
+      entry.since = granted;
+      entry.connection = this.#prefix + serial;
       this.#pending.delete(serial);
       this.#ungranted.delete(serial);
     } else if (pending) {
@@ -427,9 +456,10 @@ export class Session {
    */
   #settleTopic(operation, { error }) {
     if (!error || operation.op === 'leave') {
-      for (const entry of this.topics.confirm(operation)) this.#behind.add(entry);
+      for (const entry of this.topics.confirm(operation)) this.#toNotify.add(entry);
       return;
     }
+
     const { refusal, misled } = this.topics.refuse(operation.topics[0], error);
     this.#log.refusal(`topic ${error.code}`, refusal);
     for (const { client } of misled) this.#log.guard(() => client.subscriptionsChanged?.(operation.topics, false));

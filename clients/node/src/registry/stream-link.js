@@ -5,10 +5,10 @@
 import { backoff } from '../cluster.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
-import { afterPatience } from './patience.js';
+import { setLoopTimeout } from './loop-timeout.js';
 import { answerQuery } from './queries.js';
 import { RETRY_MS } from './session.js';
-import { Stream } from './stream.js';
+import { SessionStream } from './session-stream.js';
 import { StreamPushes } from './stream-pushes.js';
 
 /**
@@ -18,7 +18,7 @@ import { StreamPushes } from './stream-pushes.js';
  * @import { Dispatcher } from './dispatch.js'
  * @import { Log } from './log.js'
  * @import { Session } from './session.js'
- * @import { StreamHandlers } from './stream.js'
+ * @import { StreamHandlers } from './session-stream.js'
  */
 
 /** Time for the WebSocket and the first frame, in the first round. */
@@ -34,7 +34,7 @@ const EAGER_ROUNDS = 3;
 const SESSION_OVER = [4401, 4410];
 
 /** Close codes that another carrier does not mend. */
-const WORTH_A_LINE = [1008, 1009, 4401];
+const LOGGED_CLOSE_CODES = [1008, 1009, 4401];
 
 /**
  * @typedef {object} StreamParts
@@ -44,6 +44,8 @@ const WORTH_A_LINE = [1008, 1009, 4401];
  * @property {{ lease_ms: number }} identity fields that open a session
  * @property {number | undefined} reattachMs
  */
+
+/** @typedef {{ endpoint: string, error: any }} AttachFailure */
 
 export class StreamLink {
   #session;
@@ -58,10 +60,10 @@ export class StreamLink {
   /** Index of the next address. A random start spreads the processes over the gateways. */
   #next;
   #attachment = 0;
-  /** Stream of the latest attachment. @type {Stream | undefined} */
+  /** Stream of the latest attachment. @type {SessionStream | undefined} */
   #current;
   /** The current stream, former ones that still answer, and one that attaches. */
-  #streams = /** @type {Set<Stream>} */ (new Set());
+  #streams = /** @type {Set<SessionStream>} */ (new Set());
   /** Whether the latest `sync` on the current stream has failed or is late. */
   #isSyncFailing = false;
   #isSeeking = false;
@@ -87,15 +89,22 @@ export class StreamLink {
     this.#endpoints = cluster.inTurn();
     this.#next = Math.floor(Math.random() * this.#endpoints.length);
     this.#pushes = new StreamPushes(log);
+
     this.#handlers = {
       deliver: (body, signal) => dispatcher.deliver(body, signal),
       query: (body, signal) => answerQuery(session, log, body, signal),
-      doubt: (stream) => (stream === this.#current ? this.#seek() : stream.isSilent && stream.close()),
+      doubt: (stream) => {
+        if (stream === this.#current) this.#seek();
+        else if (stream.isSilent) stream.close();
+      },
       cutover: (stream) => this.#closeBefore(stream),
       closed: (stream, code, reason) => this.#lose(stream, code, reason),
       error: log.error,
     };
-    session.onChange = () => this.#syncState === 'waiting' && this.#schedule('due');
+
+    session.onChange = () => {
+      if (this.#syncState === 'waiting') this.#schedule('due');
+    };
   }
 
   start() {
@@ -115,11 +124,13 @@ export class StreamLink {
   /** Ends the session, which is closed already. */
   async close() {
     await this.#pushes.close(REQUEST_MS);
+
     const stream = this.#current;
     this.#isStopped = true;
     this.#endPause();
     this.#current = undefined;
     this.#cancelTimer();
+
     if (stream) await ask(stream, 'end', { fenced: true }, REQUEST_MS).catch(this.#log.error);
     for (const stream of this.#streams) stream.close();
   }
@@ -134,6 +145,7 @@ export class StreamLink {
     if (this.#isSeeking) return;
     this.#isSeeking = true;
     if (!this.#current) this.#session.expectResults();
+
     while (this.#needsCarrier) {
       const failed = this.#rounds++;
       if (failed > 0) await this.#pause(backoff(this.#session.mayLive ? Math.min(failed, EAGER_ROUNDS) : failed));
@@ -146,22 +158,28 @@ export class StreamLink {
   #pause(ms) {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, ms);
-      this.#endPause = () => resolve(clearTimeout(timer));
+      this.#endPause = () => {
+        clearTimeout(timer);
+        resolve(undefined);
+      };
     });
   }
 
   async #tryAll() {
-    /** @type {[string, unknown][]} */
+    /** @type {AttachFailure[]} */
     const failures = [];
     while (this.#needsCarrier && failures.length < this.#endpoints.length) {
       const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#next++ % this.#endpoints.length]);
       try {
         return await this.#attach(endpoint);
       } catch (error) {
-        failures.push([endpoint.name, error]);
+        failures.push({ endpoint: endpoint.name, error });
       }
     }
-    if (this.#needsCarrier) this.#log.fault(...summary(failures));
+
+    if (!this.#needsCarrier) return;
+    const error = summary(failures);
+    this.#log.fault(error.code, error);
   }
 
   /**
@@ -169,7 +187,7 @@ export class StreamLink {
    * attempt.
    * @param {number} ms
    */
-  #stretched(ms) {
+  #timeoutOfRound(ms) {
     return Math.max(ms, Math.min(ms * 2 ** (this.#rounds - 1), this.#identity.lease_ms));
   }
 
@@ -178,15 +196,19 @@ export class StreamLink {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
     const { default: WebSocket } = await import('ws');
     if (!this.#needsCarrier) return;
+
     const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), this.#options);
-    const stream = new Stream(socket, this.#handlers, this.#stretched(OPEN_MS));
+    const stream = new SessionStream(socket, this.#handlers, this.#timeoutOfRound(OPEN_MS));
     this.#streams.add(stream);
+
     try {
       await stream.opened;
       if (!this.#needsCarrier) return stream.close();
+
       const body = this.#nextAttachment(stream, endpoint);
+      const withinMs = this.#timeoutOfRound(REQUEST_MS);
       const sentAt = performance.now();
-      await ask(stream, 'attach', body, this.#stretched(REQUEST_MS), (answer) => this.#adopt(stream, answer, sentAt));
+      await ask(stream, 'attach', body, withinMs, (answer) => this.#adopt(stream, answer, sentAt));
     } catch (error) {
       stream.close();
       throw error;
@@ -195,7 +217,7 @@ export class StreamLink {
 
   /**
    * Body of the next `attach`. A carrier refuses the fields of later versions.
-   * @param {Stream} stream
+   * @param {SessionStream} stream
    * @param {Endpoint} endpoint
    */
   #nextAttachment(stream, endpoint) {
@@ -207,15 +229,17 @@ export class StreamLink {
   }
 
   /**
-   * @param {Stream} stream
+   * @param {SessionStream} stream
    * @param {any} answer
    * @param {number} sentAt
    */
   #adopt(stream, answer, sentAt) {
     if (this.#isStopped) return;
+
     const former = this.#current;
     this.#current = stream;
     this.#isSyncFailing = false;
+
     this.#session.renew(answer, sentAt);
     this.#sync();
     this.#pushes.use(stream);
@@ -224,7 +248,7 @@ export class StreamLink {
 
   /**
    * Closes the streams that were opened before this one.
-   * @param {Stream} stream
+   * @param {SessionStream} stream
    */
   #closeBefore(stream) {
     for (const earlier of this.#streams) {
@@ -234,7 +258,7 @@ export class StreamLink {
   }
 
   /**
-   * @param {Stream} stream
+   * @param {SessionStream} stream
    * @param {number} code
    * @param {string} reason
    */
@@ -242,11 +266,14 @@ export class StreamLink {
     this.#streams.delete(stream);
     this.#pushes.lose(stream);
     if (stream !== this.#current) return;
+
     this.#current = undefined;
     this.#cancelTimer();
     if (SESSION_OVER.includes(code)) this.#session.lapse();
+
     const line = `${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`;
-    if (WORTH_A_LINE.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
+    if (LOGGED_CLOSE_CODES.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
+
     this.#session.expectResults();
     // The carrier may end the session unless the next attachment follows at once.
     this.#endPause();
@@ -258,6 +285,7 @@ export class StreamLink {
     this.#cancelTimer();
     this.#syncState = state;
     if (!this.#current) return;
+
     if (state === 'due') {
       const immediate = setImmediate(() => this.#sync());
       this.#cancelTimer = () => clearImmediate(immediate);
@@ -270,15 +298,19 @@ export class StreamLink {
   #sync() {
     const stream = this.#current;
     if (!stream) return;
+
     this.#cancelTimer();
     this.#syncState = 'sent';
-    this.#cancelTimer = afterPatience(this.#identity.lease_ms / 4, () => this.#doubtSync());
-    const [batch, sentAt] = [this.#session.batch(), performance.now()];
+    this.#cancelTimer = setLoopTimeout(this.#identity.lease_ms / 4, () => this.#doubtSync());
+
+    const batch = this.#session.batch();
+    const sentAt = performance.now();
     stream.request('sync', JSON.stringify(batch), (status, body) => {
       // The stream of a later attachment repeats the batch.
       if (stream !== this.#current) return;
       if (status === 200) this.#session.renew(body, sentAt, batch);
       if (status !== 200 || body.error) return this.#retrySync(status, errorOf(body, false, { status }));
+
       this.#isSyncFailing = false;
       if (!this.#needsCarrier) {
         this.#rounds = 0;
@@ -295,8 +327,10 @@ export class StreamLink {
   #retrySync(status, error) {
     const isOutdated = status === 410 || status === 412;
     if (status === 410) this.#session.lapse();
+
     if (!isOutdated && !isTransient(error)) this.#log.fault(`sync ${error.code}`, error);
     else if (!isOutdated && this.#session.isOutage) this.#log.fault('unavailable', error);
+
     this.#schedule('retrying');
     if (status !== 400 && status !== 413) this.#doubtSync();
   }
@@ -309,7 +343,7 @@ export class StreamLink {
 
 /**
  * Sends a request, and waits for its success.
- * @param {Stream} stream
+ * @param {SessionStream} stream
  * @param {'attach' | 'end'} type
  * @param {object} body
  * @param {number} withinMs
@@ -319,7 +353,8 @@ export class StreamLink {
 function ask(stream, type, body, withinMs, onSuccess) {
   return new Promise((resolve, reject) => {
     const fail = (/** @type {string} */ why) => reject(new SwitchboardError('unavailable', `${type}: ${why}`));
-    const cancel = afterPatience(withinMs, () => fail(`no response within ${withinMs} ms`));
+    const cancel = setLoopTimeout(withinMs, () => fail(`no response within ${withinMs} ms`));
+
     stream.request(type, JSON.stringify(body), (status, answer) => {
       cancel();
       if (status === 0) fail('the stream was closed');
@@ -330,14 +365,13 @@ function ask(stream, type, body, withinMs, onSuccess) {
 }
 
 /**
- * Cause and error of a round in which no address has attached the session.
- * @param {[string, any][]} failures
- * @returns {[string, SwitchboardError]}
+ * Error of a round in which no address has attached the session.
+ * @param {AttachFailure[]} failures
  */
 function summary(failures) {
-  const code = failures.find(([, error]) => !isTransient(error))?.[1].code ?? 'unavailable';
+  const code = failures.find(({ error }) => !isTransient(error))?.error.code ?? 'unavailable';
   const status = (/** @type {any} */ error) => (error.status ? `${error.status} ` : '');
-  const reasons = failures.map(([name, error]) => `${name}: ${status(error)}${describe(error)}`);
+  const reasons = failures.map(({ endpoint, error }) => `${endpoint}: ${status(error)}${describe(error)}`);
   const message = `can't attach to any gateway in \`apis\`, and keeps trying: ${reasons.sort().join('; ')}`;
-  return [code, new SwitchboardError(code, message)];
+  return new SwitchboardError(code, message);
 }

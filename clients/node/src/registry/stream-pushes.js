@@ -2,13 +2,14 @@
 import { randomBytes } from 'node:crypto';
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError, errorOf } from '../errors.js';
+import { PushQueue } from '../push-queue.js';
 import { copyOfBytes, errorResult, pushResult, pushTerms } from '../pushes.js';
-import { ENVELOPE_BYTES } from './stream.js';
+import { ENVELOPE_BYTES } from './session-stream.js';
 
 /**
  * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
  * @import { Log } from './log.js'
- * @import { Stream } from './stream.js'
+ * @import { SessionStream } from './session-stream.js'
  */
 
 /** Limits of the pushes that wait for the stream. */
@@ -27,7 +28,7 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const COUNTED_LENGTH = 4096;
 
 /**
- * @typedef {object} OwnPush
+ * @typedef {object} PendingPush
  * @property {string} body JSON
  * @property {Buffer | undefined} payload
  * @property {number} payloadBytes size as the limit of the carrier counts it
@@ -38,6 +39,7 @@ const COUNTED_LENGTH = 4096;
  * @property {boolean} isSettled
  * @property {(result: PushResult) => void} resolve
  * @property {(error: unknown) => void} reject
+ * @property {PendingPush | undefined} next link of the queue
  */
 
 /** Push that is encoded already. */
@@ -54,19 +56,17 @@ export class EncodedPush {
 
 export class StreamPushes {
   #log;
-  /** Stream for further pushes. @type {Stream | undefined} */
+  /** Stream for further pushes. @type {SessionStream | undefined} */
   #stream;
-  /** Stream that has the open pushes. @type {Stream | undefined} */
+  /** Stream that has the open pushes. @type {SessionStream | undefined} */
   #carrying;
-  /** @type {OwnPush[]} */
-  #queue = [];
-  #queuedBytes = 0;
+  /** @type {PushQueue<PendingPush>} */
+  #queue = new PushQueue(QUEUE_MAX);
   /**
    * Pushes without a response, in order. The carrier also counts those past their deadline. A `Set`
    * would make the garbage collector copy each of them.
    */
-  #open = /** @type {OwnPush[]} */ ([]);
-  #openBytes = 0;
+  #open = /** @type {PendingPush[]} */ ([]);
   #keyPrefix = randomBytes(12).toString('base64url');
   #keys = 0;
   #unsettled = 0;
@@ -89,13 +89,15 @@ export class StreamPushes {
   send(target, push, options) {
     const signal = options?.signal;
     signal?.throwIfAborted();
+
     const idempotencyKey = options?.idempotencyKey ?? `${this.#keyPrefix}-${++this.#keys}`;
     const keyJson = options?.idempotencyKey === idempotencyKey ? JSON.stringify(idempotencyKey) : `"${idempotencyKey}"`;
     const { body, payload, payloadBytes, bytes } = encode(target, push, keyJson);
     const deadline = performance.now() + (options?.deadlineMs ?? DEADLINE_MS.push) + (Number(push.timeoutMs) || 0);
+
     return new Promise((resolve, reject) => {
-      /** @type {OwnPush} */
-      const own = {
+      /** @type {PendingPush} */
+      const pending = {
         body,
         payload,
         payloadBytes,
@@ -106,16 +108,18 @@ export class StreamPushes {
         isSettled: false,
         resolve,
         reject,
+        next: undefined,
       };
+
       this.#unsettled++;
-      if (signal) this.#obey(own, signal);
-      this.#enqueue(own);
+      if (signal) this.#abortOn(pending, signal);
+      this.#enqueue(pending);
     });
   }
 
   /**
    * Sends further pushes on a newly attached stream, once the former one has answered its own.
-   * @param {Stream} stream
+   * @param {SessionStream} stream
    */
   use(stream) {
     this.#stream = stream;
@@ -124,17 +128,16 @@ export class StreamPushes {
 
   /**
    * Puts the open pushes of a closed stream back at the head of the queue.
-   * @param {Stream} stream
+   * @param {SessionStream} stream
    */
   lose(stream) {
     if (this.#stream === stream) this.#stream = undefined;
     if (this.#carrying !== stream) return;
+
     const again = this.#open.filter(({ isSettled }) => !isSettled);
-    for (const own of again) {
-      own.lost = true;
-      this.#queuedBytes += own.bytes;
-    }
-    this.#queue = [...again, ...this.#queue];
+    for (const pending of again) pending.lost = true;
+    this.#queue.requeue(again);
+
     this.#changeStream(undefined);
     this.#pump();
   }
@@ -147,40 +150,51 @@ export class StreamPushes {
     if (this.#unsettled > 0) {
       await new Promise((resolve) => {
         const timer = setTimeout(resolve, ms);
-        this.#onIdle = () => resolve(clearTimeout(timer));
+        this.#onIdle = () => {
+          clearTimeout(timer);
+          resolve(undefined);
+        };
       });
     }
+
     this.#expire(Infinity, 'the registry is closed');
     clearTimeout(this.#sweeper);
   }
 
   /**
-   * @param {OwnPush} own
+   * @param {PendingPush} pending
    * @param {AbortSignal} signal
    */
-  #obey(own, signal) {
-    const { resolve, reject } = own;
+  #abortOn(pending, signal) {
+    const { resolve, reject } = pending;
     const abort = () => {
-      if (!this.#settle(own)) return;
+      if (!this.#settle(pending)) return;
       // The push still takes room in the queue, and may hold up a change of the stream.
       this.#sweepBy(0);
       reject(signal.reason);
     };
     signal.addEventListener('abort', abort);
-    own.resolve = (result) => (signal.removeEventListener('abort', abort), resolve(result));
-    own.reject = (error) => (signal.removeEventListener('abort', abort), reject(error));
+
+    pending.resolve = (result) => {
+      signal.removeEventListener('abort', abort);
+      resolve(result);
+    };
+    pending.reject = (error) => {
+      signal.removeEventListener('abort', abort);
+      reject(error);
+    };
   }
 
-  /** @param {OwnPush} own */
-  #enqueue(own) {
-    if (own.bytes > QUEUE_MAX.bytes) return this.#refuse(own, tooLarge(own.bytes, QUEUE_MAX.bytes));
-    if (this.#queue.length >= QUEUE_MAX.pushes || this.#queuedBytes + own.bytes > QUEUE_MAX.bytes) {
-      const why = `the queue of pushes is full with ${this.#queue.length} pushes of ${this.#queuedBytes} bytes`;
-      return this.#giveUp(own, this.#log.refusal('queue', new SwitchboardError('unavailable', why)));
+  /** @param {PendingPush} pending */
+  #enqueue(pending) {
+    if (pending.bytes > QUEUE_MAX.bytes) return this.#refuse(pending, tooLarge(pending.bytes, QUEUE_MAX.bytes));
+    if (!this.#queue.hasRoomFor(pending.bytes)) {
+      const why = `the queue of pushes is full with ${this.#queue.length} pushes of ${this.#queue.bytes} bytes`;
+      return this.#giveUp(pending, this.#log.refusal('queue', new SwitchboardError('unavailable', why)));
     }
-    this.#queue.push(own);
-    this.#queuedBytes += own.bytes;
-    this.#sweepBy(own.deadline);
+
+    this.#queue.push(pending);
+    this.#sweepBy(pending.deadline);
     this.#pump();
   }
 
@@ -190,9 +204,11 @@ export class StreamPushes {
    */
   #sweepBy(deadline) {
     if (deadline >= this.#sweepAt) return;
+
     const now = performance.now();
     const ms = Math.min(Math.max(deadline - now || 0, SWEEP_MS), TIMER_MS_MAX);
     if (now + ms >= this.#sweepAt) return;
+
     this.#sweepAt = now + ms;
     clearTimeout(this.#sweeper);
     // A process that wakes reads the responses before it looks at the deadlines.
@@ -202,60 +218,69 @@ export class StreamPushes {
   #pump() {
     const stream = this.#stream;
     if (!stream) return;
+
     if (this.#carrying !== stream) {
-      for (const own of this.#open) if (!own.isSettled) return;
+      // Pushes on the new stream could overtake those that are open on the former one.
+      if (this.#open.some(({ isSettled }) => !isSettled)) return;
       this.#changeStream(stream);
     }
-    while (this.#open.length < stream.hello.pushes_max && this.#openBytes < OPEN_BYTES_MAX) {
-      const own = this.#queue.shift();
-      if (!own) return;
-      this.#queuedBytes -= own.bytes;
-      if (!own.isSettled) this.#transmit(own, stream);
+
+    while (this.#queue.maySend(stream.hello.pushes_max, OPEN_BYTES_MAX)) {
+      const pending = this.#queue.shift();
+      if (!pending) return;
+      if (!pending.isSettled) this.#transmit(pending, stream);
     }
   }
 
-  /** @param {Stream | undefined} stream */
+  /** @param {SessionStream | undefined} stream */
   #changeStream(stream) {
     this.#carrying = stream;
+    for (const pending of this.#open) this.#queue.complete(pending);
     this.#open = [];
-    this.#openBytes = 0;
   }
 
   /**
-   * @param {OwnPush} own
-   * @param {Stream} stream
+   * @param {PendingPush} pending
+   * @param {SessionStream} stream
    */
-  #transmit(own, stream) {
+  #transmit(pending, stream) {
     const { push_bytes_max: payloadMax, frame_bytes_max: frameMax } = stream.hello;
-    if (own.payloadBytes > payloadMax) return this.#refuse(own, tooLarge(own.payloadBytes, payloadMax));
-    if (own.bytes > frameMax) return this.#refuse(own, tooLarge(own.bytes, frameMax));
-    this.#open.push(own);
-    this.#openBytes += own.bytes;
-    stream.request('push', own.body, (status, body) => status && this.#respond(own, stream, status, body), own.payload);
+    if (pending.payloadBytes > payloadMax) return this.#refuse(pending, tooLarge(pending.payloadBytes, payloadMax));
+    if (pending.bytes > frameMax) return this.#refuse(pending, tooLarge(pending.bytes, frameMax));
+
+    this.#open.push(pending);
+    this.#queue.markSent(pending);
+    stream.request('push', pending.body, (status, body) => this.#respond(pending, stream, status, body), pending.payload);
   }
 
   /**
-   * @param {OwnPush} own
-   * @param {Stream} stream
+   * @param {PendingPush} pending
+   * @param {SessionStream} stream
    * @param {number} status
    * @param {any} body
    */
-  #respond(own, stream, status, body) {
-    if (stream !== this.#carrying) return;
-    const result = status < 300 ? pushResult(body, own) : errorResult(errorOf(body, true, { status }), own);
-    if (this.#open[0] === own) this.#open.shift();
-    else this.#open.splice(this.#open.indexOf(own), 1);
-    this.#openBytes -= own.bytes;
-    if (result.outcome === 'refused') this.#refuse(own, result.error);
-    else if (this.#settle(own)) own.resolve(result);
+  #respond(pending, stream, status, body) {
+    // The status 0 stands for a closed stream, whose pushes `lose` queues again.
+    if (!status || stream !== this.#carrying) return;
+
+    const result = status < 300 ? pushResult(body, pending) : errorResult(errorOf(body, true, { status }), pending);
+    if (this.#open[0] === pending) this.#open.shift();
+    else this.#open.splice(this.#open.indexOf(pending), 1);
+    this.#queue.complete(pending);
+
+    if (result.outcome === 'refused') this.#refuse(pending, result.error);
+    else if (this.#settle(pending)) pending.resolve(result);
     this.#pump();
   }
 
   #sweep() {
     this.#expire(performance.now(), 'no result before the deadline of the push');
     this.#pump();
+
     this.#sweepAt = Infinity;
-    for (const own of [...this.#open, ...this.#queue]) if (!own.isSettled) this.#sweepBy(own.deadline);
+    for (const pending of [...this.#open, ...this.#queue]) {
+      if (!pending.isSettled) this.#sweepBy(pending.deadline);
+    }
   }
 
   /**
@@ -263,37 +288,43 @@ export class StreamPushes {
    * @param {string} why
    */
   #expire(now, why) {
-    const isDue = (/** @type {OwnPush} */ own) => !own.isSettled && !(own.deadline > now);
-    for (const own of this.#open) if (isDue(own)) this.#giveUp(own, new SwitchboardError('unknown', why));
-    for (const own of this.#queue) if (isDue(own)) this.#giveUp(own, new SwitchboardError('unavailable', why));
-    this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
-    this.#queuedBytes = this.#queue.reduce((sum, { bytes }) => sum + bytes, 0);
+    const isDue = (/** @type {PendingPush} */ pending) => !pending.isSettled && !(pending.deadline > now);
+    for (const pending of this.#open) {
+      if (isDue(pending)) this.#giveUp(pending, new SwitchboardError('unknown', why));
+    }
+    for (const pending of this.#queue) {
+      if (isDue(pending)) this.#giveUp(pending, new SwitchboardError('unavailable', why));
+    }
+
+    this.#queue.retain(({ isSettled }) => !isSettled);
   }
 
   /**
-   * @param {OwnPush} own
+   * @param {PendingPush} pending
    * @param {SwitchboardError} error `unavailable` or `unknown`
    */
-  #giveUp(own, error) {
-    if (this.#settle(own)) own.resolve(/** @type {PushResult} */ (errorResult(error, own)));
+  #giveUp(pending, error) {
+    if (this.#settle(pending)) pending.resolve(/** @type {PushResult} */ (errorResult(error, pending)));
   }
 
   /**
-   * @param {OwnPush} own
+   * @param {PendingPush} pending
    * @param {SwitchboardError} error
    */
-  #refuse(own, error) {
-    if (this.#settle(own)) own.reject(this.#log.refusal(`push ${error.code}`, error));
+  #refuse(pending, error) {
+    if (this.#settle(pending)) pending.reject(this.#log.refusal(`push ${error.code}`, error));
   }
 
   /**
-   * @param {OwnPush} own
+   * @param {PendingPush} pending
    * @returns {boolean} whether the push still needs its result
    */
-  #settle(own) {
-    if (own.isSettled) return false;
-    own.isSettled = true;
-    if (--this.#unsettled === 0) this.#onIdle();
+  #settle(pending) {
+    if (pending.isSettled) return false;
+
+    pending.isSettled = true;
+    this.#unsettled--;
+    if (this.#unsettled === 0) this.#onIdle();
     return true;
   }
 }
@@ -307,10 +338,12 @@ export class StreamPushes {
 function encode(target, push, key) {
   const terms = push instanceof EncodedPush ? `,${push.fields}` : membersOf(target) + membersOf(pushTerms(push));
   const fields = `"idempotency_key":${key}${terms}`;
+
   const content = push instanceof EncodedPush ? push.data : (copyOfBytes(push.data) ?? JSON.stringify(push.data));
   const payload = typeof content === 'object' ? content : undefined;
   const data = typeof content === 'object' ? undefined : content;
   const dataBytes = payload?.length ?? bytesOf(data ?? '');
+
   return {
     body: data === undefined ? `{${fields}}` : `{${fields},"data":${data}}`,
     payload,

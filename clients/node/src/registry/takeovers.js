@@ -25,7 +25,7 @@ export function isLate({ arrivedAt }) {
 }
 
 /** Sockets of this process by user. Their order is certain, however late they are. */
-export class Rivals {
+export class SocketsByUser {
   /** @type {Map<string, Entry[]>} */
   #byUser = new Map();
 

@@ -96,11 +96,14 @@ export class Topics {
       const topic = this.#topics.get(name) ?? { name, members: new Set(), holders: 0, state: 'absent', version: 0 };
       membership = { topic, claims: 0, isEarly: false };
       this.#topics.set(name, topic);
-      (entry.topics ??= new Map()).set(name, membership);
+      entry.topics ??= new Map();
+      entry.topics.set(name, membership);
+
       topic.members.add(entry);
       if (entry.anonymous === 'holder') topic.holders++;
       this.#change(topic);
     }
+
     membership.claims++;
     return membership;
   }
@@ -113,6 +116,7 @@ export class Topics {
   remove(entry, name) {
     const topic = entry.topics?.get(name)?.topic;
     if (!topic) return false;
+
     entry.topics?.delete(name);
     topic.members.delete(entry);
     if (entry.anonymous === 'holder') topic.holders--;
@@ -128,8 +132,13 @@ export class Topics {
    */
   watch(name, watcher) {
     const watchers = this.#watchers.get(name) ?? new Set();
-    this.#watchers.set(name, watchers.add(watcher));
-    return () => void (watchers.delete(watcher) && watchers.size === 0 && this.#watchers.delete(name));
+    watchers.add(watcher);
+    this.#watchers.set(name, watchers);
+
+    return () => {
+      const wasWatching = watchers.delete(watcher);
+      if (wasWatching && watchers.size === 0) this.#watchers.delete(name);
+    };
   }
 
   /**
@@ -143,8 +152,10 @@ export class Topics {
       this.#unsent.delete(topic);
       const joins = topic.state === 'absent';
       topic.state = joins ? 'joining' : 'leaving';
+
       // With one topic in each operation, a refusal concerns no other topic.
-      if (operations.push({ op: joins ? 'join' : 'leave', topics: [topic.name] }) === max) break;
+      operations.push({ op: joins ? 'join' : 'leave', topics: [topic.name] });
+      if (operations.length === max) break;
     }
     return operations;
   }
@@ -159,12 +170,14 @@ export class Topics {
     topic.state = op === 'join' ? 'joined' : 'absent';
     this.#review(topic);
     if (op === 'leave') return [];
-    return [...topic.members].filter((entry) => {
+
+    const early = [];
+    for (const entry of topic.members) {
       const membership = /** @type {Membership} */ (entry.topics?.get(name));
-      const { isEarly } = membership;
+      if (membership.isEarly) early.push(entry);
       membership.isEarly = false;
-      return isEarly;
-    });
+    }
+    return early;
   }
 
   /**
@@ -178,9 +191,11 @@ export class Topics {
     const hint = code === 'bad_request' ? `; ${LIMITS}` : '';
     const refusal = new SwitchboardError(code, `the topic ${JSON.stringify(name)} is refused: ${message}${hint}`);
     const misled = [...topic.members].filter((entry) => entry.topics?.get(name)?.isEarly);
+
     topic.state = 'absent';
     for (const entry of topic.members) {
-      Object.assign(entry.topics?.get(name) ?? {}, { refusal });
+      const membership = entry.topics?.get(name);
+      if (membership) membership.refusal = refusal;
       this.remove(entry, name);
     }
     this.#review(topic);
@@ -211,6 +226,7 @@ export class Topics {
     const isWanted = topic.members.size > 0;
     if (isWanted === (topic.state === 'joining' || topic.state === 'joined')) this.#unsent.delete(topic);
     else this.#unsent.add(topic);
+
     if (!isWanted && topic.state === 'absent') this.#topics.delete(topic.name);
   }
 }

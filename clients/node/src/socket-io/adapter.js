@@ -31,12 +31,14 @@ export class SwitchboardAdapter extends Adapter {
     this.#hub = hub;
     const localSockets = () => nsp.sockets.values();
     this.#link = hub.open(nsp.name, { receive: this.#receive.bind(this), localSockets });
+
     // No public hook follows all middlewares.
     const { run } = Object.getPrototypeOf(nsp);
     nsp.run = (/** @type {Socket} */ socket, /** @type {(error?: Error) => void} */ next) =>
-      run.call(nsp, socket, (/** @type {Error} */ error) =>
-        error ? this.#conclude(socket, next, error) : this.#admit(socket, next),
-      );
+      run.call(nsp, socket, (/** @type {Error} */ error) => {
+        if (error) this.#conclude(socket, next, error);
+        else this.#admit(socket, next);
+      });
   }
 
   /** Session of this server, for calls and pushes of its own. */
@@ -108,6 +110,7 @@ export class SwitchboardAdapter extends Adapter {
       ? Promise.resolve(0)
       : this.#hub.askClients(this.#route(message), message, options.flags?.timeout ?? 0, { count, ack });
     super.broadcastWithAck(packet, this.#withoutFenced(options), count, ack);
+
     // Socket.IO asks for the number of servers next, and then waits for exactly as many counts.
     this.#askedServers = others.then((servers) => servers + 1);
     queueMicrotask(() => (this.#askedServers = undefined));
@@ -127,6 +130,7 @@ export class SwitchboardAdapter extends Adapter {
   async fetchSockets(options) {
     const local = super.fetchSockets(options);
     if (options.flags?.local) return local;
+
     const answers = await this.#ask(this.#message('sockets', options), options.flags?.timeout);
     return [...(await local), ...answers.flat()];
   }
@@ -182,6 +186,7 @@ export class SwitchboardAdapter extends Adapter {
     /** @type {Message} */
     const message = { kind: 'server', nsp: this.nsp.name, data: packet };
     if (!ack) return this.#tell(message);
+
     const asked = this.#hub.ask([namespaceTopic(this.nsp.name)], message);
     asked.then(({ answers, error }) => ack(error ?? null, answers.map(({ data }) => data)));
   }
@@ -192,9 +197,11 @@ export class SwitchboardAdapter extends Adapter {
    * @param {(error?: Error) => void} next
    */
   async #admit(socket, next) {
-    const [hub, member] = [this.#hub, new Member(this.#hub, socket)];
+    const hub = this.#hub;
+    const member = new Member(this.#hub, socket);
     const abort = () => member.end();
     socket.conn.once('close', abort);
+
     /** @type {Error | undefined} */
     let error;
     try {
@@ -206,6 +213,7 @@ export class SwitchboardAdapter extends Adapter {
       error = refusal('internal');
     }
     socket.conn.off('close', abort);
+
     // Socket.IO acts on `next` a tick later. The refusal of another socket must not get in between.
     if (this.nsp.server.opts?.cleanupEmptyChildNamespaces) setImmediate(() => this.#conclude(socket, next, error));
     else this.#conclude(socket, next, error);
@@ -220,6 +228,7 @@ export class SwitchboardAdapter extends Adapter {
    */
   #conclude(socket, next, error) {
     if (!this.#isClosed) return next(error);
+
     // Socket.IO has removed the namespace with its last other socket. This creates it again.
     this.delAll(socket.id);
     if (socket.conn.readyState !== 'open' || this.nsp.server._nsps.get(this.nsp.name) === this.nsp) return;
@@ -282,7 +291,8 @@ export class SwitchboardAdapter extends Adapter {
    * @returns {BroadcastOptions}
    */
   #withoutFenced(options) {
-    if (this.#hub.internals.session.isWhole) return options;
+    if (this.#hub.internals.session.isFullyGranted) return options;
+
     const except = new Set(options.except);
     /** @type {any} */ (this).apply(options, (/** @type {Socket} */ { id }) => {
       if (this.#members.get(id)?.mayWrite() === false) except.add(id);
@@ -298,6 +308,7 @@ export class SwitchboardAdapter extends Adapter {
     const { kind, data, flags } = message;
     const options = /** @type {BroadcastOptions} */ ({ rooms: new Set(message.rooms), except: new Set(message.except), flags });
     const answer = (/** @type {unknown} */ data) => reply({ kind: 'answer', data });
+
     switch (kind) {
       case 'emit': {
         const packet = { type: EVENT_PACKET, data };

@@ -51,10 +51,12 @@ export class Agreement {
     const round = ++this.#round;
     this.#isExchanging = true;
     const { answers, error } = await this.#cluster.exchange();
+
     if (round === this.#round) {
       this.#hasHeardAll = !error;
       this.#isExchanging = false;
     }
+
     for (const answer of answers) this.note(answer);
     this.#apply();
   }
@@ -74,18 +76,22 @@ export class Agreement {
   #apply() {
     const others = [...this.#differing.values()];
     this.#routes.agree((pattern) => this.#hasHeardAll && others.every((patterns) => patterns.includes(pattern)));
+
     if (this.#isClosed || (this.#hasHeardAll && others.length === 0 && this.#older.size === 0)) return;
     this.#timer ??= setTimeout(() => this.#review(), AGAIN_MS).unref();
   }
 
   async #review() {
     if (!this.#hasHeardAll) await this.exchange();
+
     const check = async (/** @type {string} */ session) => {
       if (!(await this.#cluster.isGone(session))) return;
       this.#differing.delete(session);
       if (this.#older.delete(session)) this.#olderUntil = performance.now() + RETURN_MS;
     };
-    await Promise.all([...new Set([...this.#differing.keys(), ...this.#older])].map(check));
+    const sessions = new Set([...this.#differing.keys(), ...this.#older]);
+    await Promise.all([...sessions].map(check));
+
     this.#timer = undefined;
     this.#apply();
   }

@@ -12,7 +12,7 @@ import { Routes, fieldsOf } from './routes.js';
 /**
  * @import { ClusterSettings } from '../cluster.js'
  * @import { Message, Room } from './messages.js'
- * @import { Parcel, Result } from './outbox.js'
+ * @import { OutgoingBatch, Result } from './outbox.js'
  */
 
 /** Events that Socket.IO keeps for itself. */
@@ -156,8 +156,9 @@ export class Emitter extends EmitterOperator {
     checkNames(settings, NAMES.emitter);
     const { apis, key, app, ca, targeted, onError } = settings;
     const cluster = new Cluster({ apis, key, app, ca });
+
     const send = post.bind(undefined, cluster);
-    const transport = { send, parcelsMax: 100, bytesMax: 2 ** 20, overlaps: false, splits: false };
+    const transport = { send, batchesMax: 100, bytesMax: 2 ** 20, overlaps: false, splits: false };
     const outbox = new Outbox(transport, new Log(onError).error, false);
     super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
   }
@@ -165,19 +166,22 @@ export class Emitter extends EmitterOperator {
 
 /**
  * @param {Cluster} cluster
- * @param {Parcel[]} parcels
- * @param {(parcel: Parcel, result: Result) => void} settle
+ * @param {OutgoingBatch[]} batches
+ * @param {(batch: OutgoingBatch, result: Result) => void} settle
  */
-async function post(cluster, parcels, settle) {
-  const item = (/** @type {Parcel} */ { topics, content }) => `{${fieldsOf(topics)},"data":[${content}]}`;
-  const [body, idempotencyKey] = [Buffer.from(`{"items":[${parcels.map(item).join()}]}`), randomUUID()];
+async function post(cluster, batches, settle) {
+  const item = (/** @type {OutgoingBatch} */ { topics, content }) => `{${fieldsOf(topics)},"data":[${content}]}`;
+  const body = Buffer.from(`{"items":[${batches.map(item).join()}]}`);
+  const idempotencyKey = randomUUID();
   const request = { method: 'POST', path: '/v1/push:batch', headers: { 'Idempotency-Key': idempotencyKey }, body };
+
   /** @type {Result[]} */
   const results = await cluster
     .call({ ...request, changes: true, isPush: true })
-    .then(({ answer, lost }) => parcels.map((_, index) => itemResult(answer.results[index], { idempotencyKey, lost })))
-    .catch((error) => parcels.map(() => ({ outcome: 'refused', error })));
-  parcels.forEach((parcel, index) => settle(parcel, /** @type {Result} */ (results[index])));
+    .then(({ answer, lost }) => batches.map((_, index) => itemResult(answer.results[index], { idempotencyKey, lost })))
+    .catch((error) => batches.map(() => ({ outcome: 'refused', error })));
+
+  for (const [index, batch] of batches.entries()) settle(batch, /** @type {Result} */ (results[index]));
 }
 
 /** @param {unknown[]} values */

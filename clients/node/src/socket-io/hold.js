@@ -6,9 +6,10 @@
 /**
  * @typedef {{ writeToEngine: (packets: unknown, options: unknown) => void }} Connection
  * @typedef {{ isOpen: boolean }} Gate
+ * @typedef {{ packets: unknown, options: unknown }} HeldWrite
  */
 
-/** @type {WeakMap<Connection, (Gate | [packets: unknown, options: unknown])[]>} */
+/** @type {WeakMap<Connection, (Gate | HeldWrite)[]>} */
 const queues = new WeakMap();
 
 /**
@@ -20,22 +21,29 @@ export function hold(connection) {
   const queue = queues.get(connection) ?? intercept(connection);
   const gate = { isOpen: false };
   queue.push(gate);
+
   return () => {
     gate.isOpen = true;
+
     const closed = queue.findIndex((item) => 'isOpen' in item && !item.isOpen);
     const { writeToEngine } = Object.getPrototypeOf(connection);
-    for (const item of queue.splice(0, closed < 0 ? queue.length : closed))
-      if (Array.isArray(item)) writeToEngine.apply(connection, item);
+    for (const item of queue.splice(0, closed < 0 ? queue.length : closed)) {
+      if ('packets' in item) writeToEngine.call(connection, item.packets, item.options);
+    }
   };
 }
 
 /** @param {Connection} connection */
 function intercept(connection) {
-  /** @type {NonNullable<ReturnType<typeof queues.get>>} */
+  /** @type {(Gate | HeldWrite)[]} */
   const queue = [];
+
   const { writeToEngine } = connection;
-  connection.writeToEngine = (packets, options) =>
-    queue.length > 0 ? void queue.push([packets, options]) : writeToEngine.call(connection, packets, options);
+  connection.writeToEngine = (packets, options) => {
+    if (queue.length > 0) queue.push({ packets, options });
+    else writeToEngine.call(connection, packets, options);
+  };
+
   queues.set(connection, queue);
   return queue;
 }

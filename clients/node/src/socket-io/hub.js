@@ -16,7 +16,7 @@ import { BASE, Routes, fieldsOf, isAddress, namespaceTopic, newAddress } from '.
  * @import { Registration } from '../registry/registration.js'
  * @import { AdapterSettings } from './index.js'
  * @import { Message } from './messages.js'
- * @import { OnReceipt, Parcel, Result } from './outbox.js'
+ * @import { OnReceipt, OutgoingBatch, Result } from './outbox.js'
  */
 
 /** Default time for the answers of other servers, as in the adapter for Redis. */
@@ -49,8 +49,8 @@ export class Hub {
     isGone: (session) => this.#isGone(session),
     onMalformed: (message) => this.#reportMalformed(message),
   });
-  /** @type {Set<Socket>} */
-  #behind = new Set();
+  /** Sockets that are about to get `onMissed`. @type {Set<Socket>} */
+  #toNotify = new Set();
   #outbox;
   #agreement;
   #ready;
@@ -62,12 +62,15 @@ export class Hub {
     this.onMissed = onMissed;
     this.requestsTimeout = requestsTimeout;
     this.routes = new Routes(targeted);
+
     this.registry = new Registry({ ...ofRegistry, onMessage: (push) => this.#receive(push) });
     this.internals = internalsOf(this.registry);
+
     const send = this.#transmit.bind(this);
-    const isUp = () => !this.isClosed && this.internals.session.isWhole;
-    const transport = { send, isUp, parcelsMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true, splits: true };
+    const isUp = () => !this.isClosed && this.internals.session.isFullyGranted;
+    const transport = { send, isUp, batchesMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true, splits: true };
     this.#outbox = new Outbox(transport, this.internals.log.error, true);
+
     const exchange = () => this.ask([BASE], this.#patterns('patterns'));
     this.#agreement = new Agreement(this.routes, { exchange, isGone: (session) => this.#isGone(session) });
     this.#ready = this.#start();
@@ -85,7 +88,10 @@ export class Hub {
    */
   open(name, namespace) {
     this.#namespaces.set(name, namespace);
-    const holder = this.#holder(() => name !== '/' && this.tellMissed(namespace.localSockets()));
+    const holder = this.#holder(() => {
+      if (name !== '/') this.tellMissed(namespace.localSockets());
+    });
+
     const close = async () => {
       if (this.#namespaces.get(name) === namespace) this.#namespaces.delete(name);
       this.registry.unregister(holder);
@@ -104,6 +110,7 @@ export class Hub {
   async join(registration, topic) {
     this.#joining.set(topic, (this.#joining.get(topic) ?? 0) + 1);
     const isJoined = await this.registry.join(registration, topic).catch(() => false);
+
     const others = (this.#joining.get(topic) ?? 1) - 1;
     if (others > 0) this.#joining.set(topic, others);
     else this.#joining.delete(topic);
@@ -148,15 +155,21 @@ export class Hub {
    * @param {Iterable<Socket>} sockets
    */
   tellMissed(sockets) {
-    const wasEmpty = this.#behind.size === 0;
-    for (const socket of sockets) this.#behind.add(socket);
-    if (!wasEmpty || this.#behind.size === 0) return;
+    const wasEmpty = this.#toNotify.size === 0;
+    for (const socket of sockets) this.#toNotify.add(socket);
+    if (!wasEmpty || this.#toNotify.size === 0) return;
+
     setImmediate(() => {
-      const [behind, { log }] = [[...this.#behind].filter(({ connected }) => connected), this.internals];
-      this.#behind.clear();
+      const behind = [...this.#toNotify].filter(({ connected }) => connected);
+      const { log } = this.internals;
+      this.#toNotify.clear();
+
       const line = `${behind.length} sockets may have missed emits of other servers; set onMissed to tell them`;
-      if (this.onMissed) for (const socket of behind) log.guard(() => this.onMissed?.(socket));
-      else if (behind.length > 0) log.error(new SwitchboardError('unknown', line));
+      if (this.onMissed) {
+        for (const socket of behind) log.guard(() => this.onMissed?.(socket));
+      } else if (behind.length > 0) {
+        log.error(new SwitchboardError('unknown', line));
+      }
     });
   }
 
@@ -168,6 +181,7 @@ export class Hub {
    */
   dropsPublished({ from, topic }) {
     if (!from) return false;
+
     const line = `the adapter drops messages that clients publish, such as one of ${from.user} to ${topic}`;
     this.internals.log.refusal('published', new SwitchboardError('forbidden', line));
     return true;
@@ -178,6 +192,7 @@ export class Hub {
       this.tellMissed([...this.#namespaces.values()].flatMap((namespace) => [...namespace.localSockets()]));
       this.#agreement.exchange();
     });
+
     this.registry.start();
     // Answers find this process only after that.
     await Promise.all([this.join(holder, BASE), this.join(this.#holder(), this.#address)]);
@@ -189,6 +204,7 @@ export class Hub {
     this.#agreement.close();
     this.#outbox.resume();
     await Promise.race([this.#outbox.idle(), sleep(CLOSE_WITHIN_MS, 0, { ref: false })]);
+
     this.#outbox.drop(Infinity, closed());
     await this.registry.close();
     this.#outbox.close();
@@ -206,7 +222,10 @@ export class Hub {
    */
   #someJoining(topics) {
     const some = new Set(topics.filter((topic) => this.#joining.has(topic)));
-    for (const topic of this.#joining.keys()) if (some.add(topic).size >= JOINING_MAX) break;
+    for (const topic of this.#joining.keys()) {
+      some.add(topic);
+      if (some.size >= JOINING_MAX) break;
+    }
     return some;
   }
 
@@ -228,18 +247,21 @@ export class Hub {
   }
 
   /**
-   * @param {Parcel[]} parcels
-   * @param {(parcel: Parcel, result: Result) => void} settle
+   * @param {OutgoingBatch[]} batches
+   * @param {(batch: OutgoingBatch, result: Result) => void} settle
    */
-  #transmit(parcels, settle) {
-    for (const parcel of parcels) {
-      const { topics, splitTo, content, onReceipt } = parcel;
-      const fields = fieldsOf(splitTo ?? topics) + (onReceipt ? '' : ',"ack":"none"') + (splitTo ? ',"split":true' : '');
+  #transmit(batches, settle) {
+    for (const batch of batches) {
+      const { topics, splitTo, content, onReceipt } = batch;
+      let fields = fieldsOf(splitTo ?? topics);
+      if (!onReceipt) fields += ',"ack":"none"';
+      if (splitTo) fields += ',"split":true';
       const push = new EncodedPush(fields, typeof content === 'string' ? `[${content}]` : Buffer.concat(content));
+
       const pushed = this.isClosed ? Promise.reject(closed()) : this.internals.push(push);
       pushed.then(
-        (result) => settle(parcel, result),
-        (error) => settle(parcel, { outcome: 'refused', error }),
+        (result) => settle(batch, result),
+        (error) => settle(batch, { outcome: 'refused', error }),
       );
     }
   }
@@ -255,8 +277,11 @@ export class Hub {
     const { event, data } = push;
     if (this.dropsPublished(push) || event !== EVENT) return;
 
-    if (Array.isArray(data)) for (const message of data) this.#take(message);
-    else if (Buffer.isBuffer(data)) for (const [message, bytes] of recordsIn(data)) this.#take(message, bytes);
+    if (Array.isArray(data)) {
+      for (const message of data) this.#take(message);
+    } else if (Buffer.isBuffer(data)) {
+      for (const [message, bytes] of recordsIn(data)) this.#take(message, bytes);
+    }
   }
 
   /**
@@ -268,8 +293,11 @@ export class Hub {
       if (message.kind !== 'part') return this.#dispatch(restore(message, bytes));
 
       const whole = this.#reassembly.add(message.data, bytes ?? Buffer.from(message.data[3], 'base64'));
-      if (whole && bytes) for (const record of recordsIn(whole)) this.#take(...record);
-      else if (whole) this.#take(JSON.parse(whole.toString()));
+      if (whole && bytes) {
+        for (const record of recordsIn(whole)) this.#take(...record);
+      } else if (whole) {
+        this.#take(JSON.parse(whole.toString()));
+      }
     } catch (error) {
       this.internals.log.error(error);
     }
@@ -278,7 +306,10 @@ export class Hub {
   /** @param {Message} message */
   #dispatch(message) {
     const { kind, nsp = '/', joining } = message;
-    if (joining) for (const topic of joining.slice(1)) this.routes.detour(topic, [joining[0]]);
+    if (joining) {
+      for (const topic of joining.slice(1)) this.routes.detour(topic, [joining[0]]);
+    }
+
     if (kind === 'answer' || kind === 'ack') return this.#questions.take(message);
     if (kind === 'missed') return this.internals.tellMissed(message.data);
 

@@ -44,15 +44,18 @@ export { SwitchboardAdapter };
 export function createAdapter(settings) {
   checkNames(settings, NAMES.adapter);
   if (!settings?.apis) throw new TypeError('apis: at least one URL is needed');
+
   /** @type {WeakMap<object, Hub>} */
   const hubs = new WeakMap();
   // Socket.IO calls this function with `new`.
   return function (nsp) {
     let hub = hubs.get(nsp.server);
     if (!hub) {
-      hubs.set(nsp.server, (hub = new Hub(settings)));
-      if (nsp.server.opts?.connectionStateRecovery)
+      hub = new Hub(settings);
+      hubs.set(nsp.server, hub);
+      if (nsp.server.opts?.connectionStateRecovery) {
         hub.internals.log.error(new Error('connectionStateRecovery has no effect: this adapter restores no session'));
+      }
     }
     return new SwitchboardAdapter(nsp, hub);
   };

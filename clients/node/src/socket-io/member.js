@@ -31,7 +31,10 @@ export class Member {
   #firstJoins;
   /** Pushes and calls that came between the grant and the connection. @type {(() => void)[]} */
   #early = [];
-  /** Arguments of a `close` before the connection. @type {[number, string] | undefined} */
+  /**
+   * Arguments of a `close` before the connection.
+   * @type {{ code: number, reason: string } | undefined}
+   */
   #closing;
   /** Whether the user is exclusive, so that the lease limits what this server may do. */
   #isExclusive = false;
@@ -53,28 +56,40 @@ export class Member {
    */
   async admit(identity) {
     const { user, ...options } = fieldsOf(identity);
-    const [socket, { registry }] = [this.#socket, this.#hub];
+    const socket = this.#socket;
+    const { registry } = this.#hub;
     if (this.#hasEnded) return refusal('closed');
+
     if (user !== undefined) {
       this.#isExclusive = (options.policy ?? 'multi') !== 'multi';
       const defaults = { remote: socket.handshake.address, max: this.#isExclusive ? undefined : CONNECTIONS_MAX };
       this.#registration = registry.register(user, this, { ...defaults, ...options });
     }
+
     const registration = this.#registration;
     await this.join(socket.rooms);
-    if (registration && !(await registry.mayServe(registration)))
-      return refusal(this.#closing?.[1] ?? 'closed', registration.owner?.url);
-    if (registration && this.#isExclusive)
-      socket.use((_, next) => void registry.mayServe(registration).then((mayServe) => mayServe && next()));
+    if (registration && !(await registry.mayServe(registration))) {
+      return refusal(this.#closing?.reason ?? 'closed', registration.owner?.url);
+    }
+
+    if (registration && this.#isExclusive) {
+      socket.use((_, next) => {
+        registry.mayServe(registration).then((mayServe) => {
+          if (mayServe) next();
+        });
+      });
+    }
     return undefined;
   }
 
   /** Notes that the socket connects. What came early follows the handlers of `connection`. */
   connect() {
     for (const resume of this.#early.splice(0)) resume();
+
     const closing = this.#closing;
-    if (closing) queueMicrotask(() => this.close(...closing));
+    if (closing) queueMicrotask(() => this.close(closing.code, closing.reason));
     if (this.#hub.routes.patterns.length === 0) return;
+
     // The packet that confirms the connection precedes the handlers, and must wait for their joins.
     this.#firstJoins = [];
     const joins = new Promise((resolve) => setImmediate(resolve)).then(() => {
@@ -87,8 +102,10 @@ export class Member {
 
   /** Whether this server may write to the socket. If not, the client gets `missed` later. */
   mayWrite() {
-    const [entry, { session }] = [/** @type {Entry} */ (this.#registration), this.#hub.internals];
+    const entry = /** @type {Entry} */ (this.#registration);
+    const { session } = this.#hub.internals;
     if (!this.#isExclusive || session.serves(entry)) return true;
+
     session.skip(entry);
     return false;
   }
@@ -99,16 +116,20 @@ export class Member {
    * @returns {Promise<void> | undefined}
    */
   join(rooms) {
-    const [hub, joins] = [this.#hub, /** @type {Promise<boolean>[]} */ ([])];
+    const hub = this.#hub;
+    /** @type {Promise<boolean>[]} */
+    const joins = [];
     for (const room of rooms) {
       const topic = hub.routes.topicOf(this.#socket.nsp.name, room);
       if (topic === undefined) continue;
+
       this.#topics.set(room, topic);
       this.#registration ??= hub.internals.addAnonymous('guest', this);
       const entry = hub.internals.session.sockets.get(this.#registration.serial);
       if (entry && hub.internals.session.topics.isJoined(topic)) hub.internals.session.join(entry, topic);
       else joins.push(hub.join(this.#registration, topic));
     }
+
     this.#firstJoins?.push(...joins);
     return joins.length > 0 ? this.#holdUntil(Promise.all(joins)) : undefined;
   }
@@ -117,6 +138,7 @@ export class Member {
   leave(room) {
     const topic = this.#topics.get(room);
     if (topic === undefined || !this.#registration) return;
+
     this.#topics.delete(room);
     // The rooms 7 and "7" share a topic.
     const twin = typeof room === 'number' ? String(room) : Number(room);
@@ -137,7 +159,8 @@ export class Member {
   push(message) {
     if (this.#hub.dropsPublished(message)) return false;
     if (this.#isEarly) return this.#later().then(() => this.push(message));
-    return !this.#hasEnded && this.#socket.emit(message.event || 'message', message.data);
+    if (this.#hasEnded) return false;
+    return this.#socket.emit(message.event || 'message', message.data);
   }
 
   /**
@@ -165,8 +188,9 @@ export class Member {
    * @param {string} reason
    */
   close(code, reason) {
-    this.#closing = this.#socket.connected ? undefined : [code, reason];
+    this.#closing = this.#socket.connected ? undefined : { code, reason };
     if (this.#closing) return;
+
     this.end();
     this.#socket.emit('switchboard:close', { code, reason });
     // The client connects again by itself only after a lost transport.
@@ -179,11 +203,15 @@ export class Member {
    * @param {boolean} begins
    */
   subscriptionsChanged(topics, begins) {
-    const [socket, nsp] = [this.#socket, this.#socket.nsp.name];
+    const socket = this.#socket;
+    const nsp = this.#socket.nsp.name;
     if (!begins) {
-      for (const [room, topic] of this.#topics) if (topics.includes(topic)) socket.leave(/** @type {string} */ (room));
+      for (const [room, topic] of this.#topics) {
+        if (topics.includes(topic)) socket.leave(/** @type {string} */ (room));
+      }
       return;
     }
+
     const isRoom = (/** @type {string} */ topic) => this.#hub.routes.topicOf(nsp, roomOf(nsp, topic)) === topic;
     socket.join(topics.filter(isRoom).map((topic) => roomOf(nsp, topic)));
   }
@@ -199,12 +227,16 @@ export class Member {
 
   /** @param {Promise<boolean[]>} joins */
   async #holdUntil(joins) {
-    const [release, began] = [hold(/** @type {any} */ (this.#socket.client)), performance.now()];
-    (this.#holds ??= new Set()).add(release);
+    const release = hold(/** @type {any} */ (this.#socket.client));
+    const began = performance.now();
+    this.#holds ??= new Set();
+    this.#holds.add(release);
+
     const wasConnected = this.#socket.connected;
     const results = await joins;
     this.#holds.delete(release);
     release();
+
     if (wasConnected && results.includes(true) && performance.now() - began > JOIN_WITHIN_MS) this.missed();
   }
 
@@ -216,10 +248,15 @@ export class Member {
   async #emitWithAck(event, data, signal) {
     if (this.#isEarly) await this.#later();
     signal.throwIfAborted();
+
     // The timer of `socket.timeout` would outlast the socket.
-    const [socket, id] = [/** @type {any} */ (this.#socket), this.#socket.nsp._ids];
+    const socket = /** @type {any} */ (this.#socket);
+    const id = this.#socket.nsp._ids;
     return new Promise((resolve, reject) => {
-      signal.addEventListener('abort', () => (socket.acks.delete(id), reject(signal.reason)));
+      signal.addEventListener('abort', () => {
+        socket.acks.delete(id);
+        reject(signal.reason);
+      });
       socket.emit(event, data, resolve);
     });
   }
@@ -233,8 +270,9 @@ export class Member {
 function fieldsOf(identity) {
   const { user, ...options } = identity instanceof Object && 'user' in identity ? identity : { user: identity };
   if (!user && user !== 0) return {};
-  if (user === true || user.toString === Object.prototype.toString || typeof user === 'function')
+  if (user === true || user.toString === Object.prototype.toString || typeof user === 'function') {
     throw new TypeError('user: return an ID, or an object with the ID in its field `user`');
+  }
   return { ...options, user: String(user) };
 }
 

@@ -55,16 +55,25 @@ export function encode(message, mayBeRecord = false) {
  */
 export function restore(message, attached) {
   let taken = 0;
-  const bytesFor = (/** @type {any} */ value) =>
-    attached ? attached.subarray(taken, (taken += value)) : Buffer.from(value, 'base64');
+  const bytesFor = (/** @type {any} */ value) => {
+    if (!attached) return Buffer.from(value, 'base64');
+
+    const start = taken;
+    taken += value;
+    return attached.subarray(start, taken);
+  };
 
   for (const [type, ...path] of message.special ?? []) {
-    /** @type {[any, string | number]} */
-    let [holder, key] = [message, 'data'];
+    /** @type {any} */
+    let holder = message;
+    /** @type {string | number} */
+    let key = 'data';
     for (const next of path) {
       if (!Object.hasOwn(holder[key], next)) throw new TypeError('a message of another server is malformed');
-      [holder, key] = [holder[key], next];
+      holder = holder[key];
+      key = next;
     }
+
     holder[key] = type === 'bytes' ? bytesFor(holder[key]) : new Date(holder[key] ?? NaN);
   }
   return message;
@@ -94,7 +103,9 @@ function isPlain(value) {
   if (typeof value !== 'object' || value === null) return true;
   if (Array.isArray(value)) return value.every(isPlain);
   if (typeof value.toJSON === 'function' || bytesOf(value)) return false;
-  for (const key in value) if (!isPlain(value[key])) return false;
+  for (const key in value) {
+    if (!isPlain(value[key])) return false;
+  }
   return true;
 }
 
@@ -108,6 +119,7 @@ function plainCopy(original, path, extras) {
   const isOwnKind = original instanceof Date || original instanceof Buffer;
   const value = !isOwnKind && typeof original?.toJSON === 'function' ? original.toJSON() : original;
   if (typeof value !== 'object' || value === null) return value;
+
   const bytes = bytesOf(value);
   if (bytes || value instanceof Date) {
     extras.special.push([bytes ? 'bytes' : 'date', ...path]);
@@ -115,12 +127,14 @@ function plainCopy(original, path, extras) {
     extras.attachments?.push(bytes);
     return extras.attachments ? bytes.length : bytes.toString('base64');
   }
+
   const copyOf = (/** @type {string | number} */ key) => {
     path.push(key);
     const copy = plainCopy(value[key], path, extras);
     path.pop();
     return copy;
   };
+
   if (Array.isArray(value)) return Array.from(value, (_, index) => copyOf(index));
   const keys = Object.keys(value).filter((key) => typeof value[key] !== 'function');
   return Object.fromEntries(keys.map((key) => [key, copyOf(key)]));

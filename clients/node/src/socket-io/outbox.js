@@ -1,6 +1,7 @@
 /** Messages on their way to the cluster: in order and bounded. Both sides learn of each loss. */
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
+import { PushQueue } from '../push-queue.js';
 import { PART_BYTES, split } from './parts.js';
 import { BASE, TOPICS_MAX, isAddress } from './routes.js';
 
@@ -23,7 +24,7 @@ const TRANSIENT = ['unavailable', 'unknown'];
 
 /**
  * Push with one or more messages.
- * @typedef {object} Parcel
+ * @typedef {object} OutgoingBatch
  * @property {readonly string[]} topics of its first message, and of all unless it is split
  * @property {string[] | undefined} splitTo topic of each message, if the cluster splits the push
  * @property {string | Buffer[]} content messages with commas between them, or records
@@ -31,36 +32,31 @@ const TRANSIENT = ['unavailable', 'unknown'];
  * @property {number} messages number of those whose loss nobody else reports
  * @property {number} since
  * @property {OnReceipt | undefined} onReceipt
- * @property {Parcel | undefined} next
+ * @property {OutgoingBatch | undefined} next link of the queue
  */
 
 /**
  * @typedef {(error: SwitchboardError | undefined, sessions: readonly string[]) => void} OnReceipt
  * @typedef {(PushResult | Refused) & { sessions?: string[] }} Result
+ * @typedef {(batch: OutgoingBatch, result: Result) => void} Settle
  */
 
 /**
  * Way to the cluster.
  * @typedef {object} Transport
- * @property {(parcels: Parcel[], settle: (parcel: Parcel, result: Result) => void) => void} send
- *   settles each parcel later
- * @property {number} parcelsMax most parcels in flight
- * @property {number} bytesMax size in flight from which parcels wait
+ * @property {(batches: OutgoingBatch[], settle: Settle) => void} send settles each batch later
+ * @property {number} batchesMax most batches in flight
+ * @property {number} bytesMax size in flight from which batches wait
  * @property {boolean} overlaps whether a `send` may begin before the earlier ones are settled
- * @property {boolean} splits whether a parcel may have messages for different topics
+ * @property {boolean} splits whether a batch may have messages for different topics
  * @property {() => boolean} [isUp] whether the cluster is in reach, if the transport knows that
  */
 
 export class Outbox {
   #transport;
   #report;
-  /** @type {Parcel | undefined} */
-  #first;
-  /** @type {Parcel | undefined} */
-  #last;
-  #waitingBytes = 0;
-  #open = 0;
-  #openBytes = 0;
+  /** @type {PushQueue<OutgoingBatch>} */
+  #queue = new PushQueue({ bytes: WAITING_BYTES_MAX });
   #isDue = false;
   #isPaused;
   /** @type {(() => void)[]} */
@@ -71,9 +67,9 @@ export class Outbox {
    */
   #lost;
   /** @type {NodeJS.Timeout | undefined} */
-  #quiet;
+  #reportTimer;
   /** Topics whose servers have not been told of a loss. @type {Set<string>} */
-  #untold = new Set();
+  #unnotified = new Set();
   /** @type {NodeJS.Timeout | undefined} */
   #noticeTimer;
 
@@ -96,16 +92,20 @@ export class Outbox {
    */
   add(topics, encoded, onReceipt) {
     const bytes = Buffer.byteLength(encoded);
-    if (this.#waitingBytes + bytes > WAITING_BYTES_MAX) {
-      const why = `${bytes} bytes do not fit beside the ${this.#waitingBytes} that wait; at most ${WAITING_BYTES_MAX}`;
+    if (!this.#queue.hasRoomFor(bytes)) {
+      const why = `${bytes} bytes do not fit beside the ${this.#queue.bytes} that wait; at most ${WAITING_BYTES_MAX}`;
       const error = new SwitchboardError(bytes > WAITING_BYTES_MAX ? 'too_large' : 'unavailable', why);
       if (onReceipt) return queueMicrotask(() => onReceipt(error, []));
-      this.#owe(topics);
+
+      this.#scheduleNotice(topics);
       return this.lose(1, error);
     }
 
-    if (bytes <= PART_BYTES) return this.#queue(topics, encoded, bytes, onReceipt);
-    split(encoded).forEach((part, index) => this.#queue(topics, part, part.length, index === 0 ? onReceipt : undefined));
+    if (bytes <= PART_BYTES) return this.#enqueue(topics, encoded, bytes, onReceipt);
+
+    for (const [index, part] of split(encoded).entries()) {
+      this.#enqueue(topics, part, part.length, index === 0 ? onReceipt : undefined);
+    }
   }
 
   /** Sends no further notice of a loss. */
@@ -123,7 +123,8 @@ export class Outbox {
    * @returns {Promise<void>}
    */
   idle() {
-    return new Promise((resolve) => (this.#first || this.#open > 0 ? this.#onIdle.push(resolve) : resolve()));
+    if (this.#queue.isIdle) return Promise.resolve();
+    return new Promise((resolve) => this.#onIdle.push(resolve));
   }
 
   /**
@@ -132,7 +133,9 @@ export class Outbox {
    * @param {SwitchboardError} error
    */
   drop(before, error) {
-    while (this.#first && this.#first.since < before) this.#fail(this.#take(), error);
+    while (this.#queue.first && this.#queue.first.since < before) {
+      this.#fail(/** @type {OutgoingBatch} */ (this.#queue.shift()), error);
+    }
   }
 
   /**
@@ -142,15 +145,17 @@ export class Outbox {
    */
   lose(messages, error) {
     this.#lost = { messages: messages + (this.#lost?.messages ?? 0), error };
-    if (!this.#quiet) this.reportLosses();
+    if (!this.#reportTimer) this.reportLosses();
   }
 
   reportLosses() {
     const lost = this.#lost;
-    clearTimeout(this.#quiet);
+    clearTimeout(this.#reportTimer);
     this.#lost = undefined;
-    this.#quiet = lost && setTimeout(() => this.reportLosses(), REPORT_EVERY_MS).unref();
+    this.#reportTimer = undefined;
     if (!lost) return;
+
+    this.#reportTimer = setTimeout(() => this.reportLosses(), REPORT_EVERY_MS).unref();
     const { messages, error } = lost;
     const text = `${messages} ${messages === 1 ? 'message' : 'messages'} for other servers may be lost: ${error.message}`;
     this.#report(new SwitchboardError(error.code, text, { body: { messages } }));
@@ -162,16 +167,15 @@ export class Outbox {
    * @param {number} bytes
    * @param {OnReceipt | undefined} onReceipt
    */
-  #queue(topics, encoded, bytes, onReceipt) {
-    const last = this.#last;
+  #enqueue(topics, encoded, bytes, onReceipt) {
+    const { last } = this.#queue;
     if (last && !onReceipt && last.bytes + bytes < PART_BYTES && this.#extend(last, topics, encoded)) {
-      last.bytes += bytes + 1;
+      this.#queue.grow(last, bytes + 1);
       last.messages++;
-      this.#waitingBytes += bytes + 1;
       return;
     }
 
-    this.#last = {
+    this.#queue.push({
       topics,
       splitTo: undefined,
       content: typeof encoded === 'string' ? encoded : [encoded],
@@ -180,94 +184,87 @@ export class Outbox {
       since: performance.now(),
       onReceipt,
       next: undefined,
-    };
-    if (last) last.next = this.#last;
-    else this.#first = this.#last;
-    this.#waitingBytes += bytes + OVERHEAD;
+    });
+
     if (this.#isDue) return;
     this.#isDue = true;
     process.nextTick(this.#pump);
   }
 
   /**
-   * Adds a further message to a parcel.
-   * @param {Parcel} parcel
+   * Adds a further message to a batch.
+   * @param {OutgoingBatch} batch
    * @param {readonly string[]} topics
    * @param {string | Buffer} encoded
-   * @returns {boolean} false if the message needs a parcel of its own
+   * @returns {boolean} false if the message needs a batch of its own
    */
-  #extend(parcel, topics, encoded) {
+  #extend(batch, topics, encoded) {
     if (typeof encoded === 'string') {
-      if (typeof parcel.content !== 'string' || !this.#address(parcel, topics)) return false;
-      parcel.content += `,${encoded}`;
+      if (typeof batch.content !== 'string' || !this.#address(batch, topics)) return false;
+      batch.content += `,${encoded}`;
     } else {
-      if (typeof parcel.content === 'string' || !isSame(parcel.topics, topics)) return false;
-      parcel.content.push(encoded);
+      if (typeof batch.content === 'string' || !isSame(batch.topics, topics)) return false;
+      batch.content.push(encoded);
     }
     return true;
   }
 
   /**
-   * Addresses a further message of a parcel with JSON.
-   * @param {Parcel} parcel
+   * Addresses a further message of a batch with JSON.
+   * @param {OutgoingBatch} batch
    * @param {readonly string[]} topics
-   * @returns {boolean} false if the message needs a parcel of its own
+   * @returns {boolean} false if the message needs a batch of its own
    */
-  #address(parcel, topics) {
-    if (!parcel.splitTo && isSame(parcel.topics, topics)) return true;
-    if (!this.#transport.splits || parcel.onReceipt || parcel.messages >= TOPICS_MAX) return false;
-    if (topics.length !== 1 || parcel.topics.length !== 1) return false;
+  #address(batch, topics) {
+    if (!batch.splitTo && isSame(batch.topics, topics)) return true;
+    if (!this.#transport.splits || batch.onReceipt || batch.messages >= TOPICS_MAX) return false;
+    if (topics.length !== 1 || batch.topics.length !== 1) return false;
     // The fallback of a room would carry an answer in the same push to all servers.
-    if (isAddress(topics[0]) !== isAddress(parcel.topics[0])) return false;
-    (parcel.splitTo ??= Array(parcel.messages).fill(parcel.topics[0])).push(...topics);
-    return true;
-  }
+    if (isAddress(topics[0]) !== isAddress(batch.topics[0])) return false;
 
-  #take() {
-    const parcel = /** @type {Parcel} */ (this.#first);
-    [this.#first, parcel.next] = [parcel.next, undefined];
-    if (!this.#first) this.#last = undefined;
-    this.#waitingBytes -= parcel.bytes;
-    return parcel;
+    batch.splitTo ??= Array(batch.messages).fill(batch.topics[0]);
+    batch.splitTo.push(...topics);
+    return true;
   }
 
   #pump = () => {
     this.#isDue = false;
-    const { parcelsMax, bytesMax, overlaps } = this.#transport;
-    if (!this.#first || this.#isPaused || (this.#open > 0 && !overlaps)) return;
-    const parcels = [];
-    while (this.#first && this.#open < parcelsMax && this.#openBytes < bytesMax) {
-      this.#open++;
-      this.#openBytes += this.#first.bytes;
-      parcels.push(this.#take());
-    }
-    if (parcels.length > 0) this.#transport.send(parcels, this.#settle);
+    const { batchesMax, bytesMax, overlaps } = this.#transport;
+    if (this.#queue.length === 0 || this.#isPaused) return;
+    if (this.#queue.inFlight > 0 && !overlaps) return;
+
+    const batches = this.#queue.takeBatch(batchesMax, bytesMax);
+    if (batches.length > 0) this.#transport.send(batches, this.#settle);
   };
 
-  /** @type {(parcel: Parcel, result: Result) => void} */
-  #settle = (parcel, result) => {
-    this.#open--;
-    this.#openBytes -= parcel.bytes;
+  /** @type {Settle} */
+  #settle = (batch, result) => {
+    this.#queue.complete(batch);
+
     if ('error' in result) {
-      this.#fail(parcel, result.error);
+      this.#fail(batch, result.error);
       this.drop(performance.now() - DEADLINE_MS.push, result.error);
     } else {
-      if ('unanswered' in result && result.unanswered.length > 0 && parcel.messages > 0)
-        this.lose(parcel.messages, new SwitchboardError('unknown', `no answer from ${result.unanswered.join(', ')}`));
-      parcel.onReceipt?.(undefined, result.sessions ?? []);
-      this.#tellReceivers();
+      if ('unanswered' in result && result.unanswered.length > 0 && batch.messages > 0) {
+        this.lose(batch.messages, new SwitchboardError('unknown', `no answer from ${result.unanswered.join(', ')}`));
+      }
+      batch.onReceipt?.(undefined, result.sessions ?? []);
+      this.#sendNotice();
     }
+
     this.#pump();
-    if (!this.#first && this.#open === 0) for (const resolve of this.#onIdle.splice(0)) resolve();
+    if (this.#queue.isIdle) {
+      for (const resolve of this.#onIdle.splice(0)) resolve();
+    }
   };
 
   /**
-   * @param {Parcel} parcel
+   * @param {OutgoingBatch} batch
    * @param {SwitchboardError} error
    */
   #fail({ topics, splitTo, messages, onReceipt }, error) {
     if (messages > 0) {
-      this.#owe(splitTo ?? topics);
+      this.#scheduleNotice(splitTo ?? topics);
       this.lose(messages, error);
     }
     onReceipt?.(error, []);
@@ -277,22 +274,25 @@ export class Outbox {
    * Notes that the servers of these topics must learn of a loss.
    * @param {readonly string[]} topics
    */
-  #owe(topics) {
-    for (const topic of topics) this.#untold.add(topic);
-    if (this.#untold.size > TOPICS_MAX) this.#untold = new Set([BASE]);
+  #scheduleNotice(topics) {
+    for (const topic of topics) this.#unnotified.add(topic);
+    if (this.#unnotified.size > TOPICS_MAX) this.#unnotified = new Set([BASE]);
 
     const { isUp } = this.#transport;
-    if (isUp) this.#noticeTimer ??= setInterval(() => isUp() && this.#tellReceivers(), NOTICE_EVERY_MS).unref();
+    if (!isUp) return;
+    this.#noticeTimer ??= setInterval(() => {
+      if (isUp()) this.#sendNotice();
+    }, NOTICE_EVERY_MS).unref();
   }
 
-  #tellReceivers() {
-    if (this.#untold.size === 0) return;
-    const topics = [...this.#untold];
-    this.#untold.clear();
+  #sendNotice() {
+    if (this.#unnotified.size === 0) return;
+    const topics = [...this.#unnotified];
+    this.#unnotified.clear();
 
     const notice = JSON.stringify({ kind: 'missed', data: topics });
-    this.#queue(topics, notice, Buffer.byteLength(notice), (error) => {
-      if (error && TRANSIENT.includes(error.code)) this.#owe(topics);
+    this.#enqueue(topics, notice, Buffer.byteLength(notice), (error) => {
+      if (error && TRANSIENT.includes(error.code)) this.#scheduleNotice(topics);
     });
   }
 }

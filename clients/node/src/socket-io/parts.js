@@ -39,8 +39,10 @@ export class Reassembly {
    * @returns {Buffer | undefined} the encoded message, after its last part
    */
   add([id, index, count], bytes) {
-    if (index === 0)
+    if (index === 0) {
       this.#open.set(id, { parts: [], timer: setTimeout(() => this.#open.delete(id), NEXT_PART_WITHIN_MS).unref() });
+    }
+
     const open = this.#open.get(id);
     if (!open) return undefined;
 

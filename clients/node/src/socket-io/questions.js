@@ -6,7 +6,7 @@
  * can precede that receipt by seconds, and until then its ID is the proof that its sender was asked.
  */
 import { randomBytes } from 'node:crypto';
-import { afterPatience } from '../registry/patience.js';
+import { setLoopTimeout } from '../registry/loop-timeout.js';
 import { fits } from './messages.js';
 
 /**
@@ -77,27 +77,36 @@ export class Questions {
       this.#open.delete(id);
       resolve({ answers: [...answers.values()].filter(({ absent }) => !absent), error });
     };
+
     /** @type {Question} */
     const question = {
       message,
-      take: (answer) => (answers.set(answer.from, answer), question.review?.()),
+      take(answer) {
+        answers.set(answer.from, answer);
+        question.review?.();
+      },
       review() {
-        for (const session of question.owing ?? []) if (answers.has(session)) question.owing?.delete(session);
+        for (const session of question.owing ?? []) {
+          if (answers.has(session)) question.owing?.delete(session);
+        }
         if (question.owing?.size === 0) end(undefined);
       },
       onReceipt: (error, sessions) => {
         if (error) return end(error);
 
         question.asked = new Set(sessions);
-        for (const session of answers.keys()) if (!question.asked.has(session)) answers.delete(session);
+        for (const session of answers.keys()) {
+          if (!question.asked.has(session)) answers.delete(session);
+        }
 
         question.owing = new Set(sessions);
         question.review?.();
         if (question.owing.size > 0) this.#checker ??= setInterval(() => this.#check(), CHECK_EVERY_MS).unref();
       },
     };
+
     const id = this.#ask(send, question);
-    const cancel = afterPatience(timeoutMs, () => {
+    const cancel = setLoopTimeout(timeoutMs, () => {
       const sessions = [...(question.owing ?? [])];
       const text = `timeout reached: only ${answers.size} responses received out of ${answers.size + (sessions.length || 1)}`;
       end(Object.assign(new Error(text), { sessions }));
@@ -106,7 +115,7 @@ export class Questions {
   }
 
   /**
-   * Passes on the counts of clients and their acknowledgements. A server that dies is not struck,
+   * Passes on the counts of clients and their acknowledgements. A server that dies is not dropped,
    * because that would turn the loss of its clients' answers into a success.
    * @param {Message} message
    * @param {Send} send
@@ -120,6 +129,7 @@ export class Questions {
     const counted = new Set();
     /** @type {(servers: number) => void} */
     let resolve;
+
     /** @type {Question} */
     const question = {
       message,
@@ -148,24 +158,32 @@ export class Questions {
    */
   #ask(send, question) {
     const id = `${this.#idPrefix}-${++this.#ids}`;
-    send(id, (error, sessions) => this.#open.has(id) && question.onReceipt(error, sessions));
+    send(id, (error, sessions) => {
+      if (this.#open.has(id)) question.onReceipt(error, sessions);
+    });
     this.#open.set(id, question);
     return id;
   }
 
   #check() {
     const owing = new Set([...this.#open.values()].flatMap(({ owing }) => [...(owing ?? [])]));
-    for (const session of owing) if (!this.#checked.has(session)) this.#strikeIfGone(session);
+    for (const session of owing) {
+      if (!this.#checked.has(session)) this.#dropIfGone(session);
+    }
+
     if (owing.size > 0) return;
     clearInterval(this.#checker);
     this.#checker = undefined;
   }
 
   /** @param {string} session */
-  async #strikeIfGone(session) {
+  async #dropIfGone(session) {
     this.#checked.add(session);
-    if (await this.#isGone(session))
-      for (const question of this.#open.values()) if (question.owing?.delete(session)) question.review?.();
+    if (await this.#isGone(session)) {
+      for (const question of this.#open.values()) {
+        if (question.owing?.delete(session)) question.review?.();
+      }
+    }
     this.#checked.delete(session);
   }
 }

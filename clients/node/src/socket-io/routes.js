@@ -36,9 +36,12 @@ export class Routes {
   /** @param {string | readonly string[]} [targeted] */
   constructor(targeted = []) {
     this.patterns = [targeted].flat();
-    if (!this.patterns.every((pattern) => typeof pattern === 'string'))
+    if (!this.patterns.every((pattern) => typeof pattern === 'string')) {
       throw new TypeError('targeted: not a list of patterns such as "user:*"');
-    this.#targeted = this.#agreed = this.patterns.map((pattern) => pattern.split('*'));
+    }
+
+    this.#targeted = this.patterns.map((pattern) => pattern.split('*'));
+    this.#agreed = this.#targeted;
   }
 
   /** @param {(pattern: string) => boolean} isAgreed */
@@ -63,6 +66,7 @@ export class Routes {
    */
   to(nsp, rooms) {
     if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, String(room)))) return [namespaceTopic(nsp)];
+
     let topics = rooms.map((room) => roomTopic(nsp, String(room)));
     if (this.#detours.size > 0) {
       this.#expire();
@@ -78,9 +82,14 @@ export class Routes {
    */
   detour(topic, further) {
     this.#expire();
+
     const via = this.#detours.get(topic)?.via ?? new Set();
     // One more than the limit of a push selects the namespace.
-    for (const other of further) if (via.size <= TOPICS_MAX) via.add(other);
+    for (const other of further) {
+      if (via.size <= TOPICS_MAX) via.add(other);
+    }
+
+    // A map keeps the order of insertion, on which `#expire` relies.
     this.#detours.delete(topic);
     this.#detours.set(topic, { via, until: performance.now() + DETOUR_MS });
   }
@@ -166,8 +175,10 @@ function hashed(name) {
  */
 function matchesAny(patterns, name) {
   return patterns.some((pieces) => {
-    const [first = '', last = ''] = [pieces[0], pieces.at(-1)];
+    const first = pieces[0] ?? '';
+    const last = pieces.at(-1) ?? '';
     if (pieces.length === 1) return name === first;
+
     let at = first.length;
     for (let index = 1; index < pieces.length - 1; index++) {
       const piece = pieces[index] ?? '';
@@ -175,6 +186,7 @@ function matchesAny(patterns, name) {
       if (at < 0) return false;
       at += piece.length;
     }
+
     return at + last.length <= name.length && name.startsWith(first) && name.endsWith(last);
   });
 }

@@ -9,10 +9,12 @@ const STEP_MS = 100;
  * @param {() => void} expire
  * @returns {() => void} cancels the timeout
  */
-export function afterPatience(ms, expire) {
+export function setLoopTimeout(ms, expire) {
   let leftMs = ms;
   const timer = setInterval(() => {
-    if ((leftMs -= STEP_MS) > 0) return;
+    leftMs -= STEP_MS;
+    if (leftMs > 0) return;
+
     clearInterval(timer);
     expire();
   }, STEP_MS);

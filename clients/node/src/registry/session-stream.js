@@ -3,15 +3,18 @@ import { describe } from '../endpoint.js';
 import { SwitchboardError, errorBody, errorOf } from '../errors.js';
 import { TAKEN } from './dispatch.js';
 import { withKind } from './legacy.js';
-import { afterPatience } from './patience.js';
+import { setLoopTimeout } from './loop-timeout.js';
 
 /**
  * @import { IncomingMessage } from 'node:http'
  * @import { Socket } from 'node:net'
  */
 
-/** Checks for silence in each heartbeat, and the number of failed ones that make 2.5 heartbeats. */
-const [CHECKS_PER_HEARTBEAT, SILENT_CHECKS] = [4, 10];
+/** Checks for silence in each heartbeat. */
+const CHECKS_PER_HEARTBEAT = 4;
+
+/** Number of failed checks that make 2.5 heartbeats. */
+const SILENT_CHECKS = 10;
 
 /** Maximum size of the body of a refusal that is read. */
 const REFUSAL_BYTES_MAX = 16_384;
@@ -19,8 +22,8 @@ const REFUSAL_BYTES_MAX = 16_384;
 /** Most characters in an array of frames. The carrier takes 64 KiB, and a character has up to 3. */
 const ARRAY_LENGTH_MAX = 21_000;
 
-/** Limits of the results that wait, because their senders do not. */
-const UNHURRIED_MAX = { ms: 100, results: 128 };
+/** Limits of the deferred results: those for which no sender waits. */
+const DEFERRED_MAX = { ms: 100, results: 128 };
 
 /** Wait after which these results join a write that happens anyway. */
 const JOIN_AFTER_MS = 70;
@@ -44,13 +47,13 @@ export const ENVELOPE_BYTES = 64;
  * @typedef {object} StreamHandlers
  * @property {(body: any, signal?: AbortSignal) => object | Promise<object>} deliver
  * @property {(body: any, signal: AbortSignal) => Promise<object>} query
- * @property {(stream: Stream) => void} doubt the carrier has sent `move`, or is silent
- * @property {(stream: Stream) => void} cutover the carrier wants all earlier streams closed
- * @property {(stream: Stream, code: number, reason: string) => void} closed
+ * @property {(stream: SessionStream) => void} doubt the carrier has sent `move`, or is silent
+ * @property {(stream: SessionStream) => void} cutover the carrier wants all earlier streams closed
+ * @property {(stream: SessionStream, code: number, reason: string) => void} closed
  * @property {(error: unknown) => void} error
  */
 
-export class Stream {
+export class SessionStream {
   /** Whether the carrier has asked the process to attach elsewhere. */
   isLeaving = false;
   isClosed = false;
@@ -84,10 +87,10 @@ export class Stream {
   #gathered = '';
   #isArray = false;
   /** Results that wait for further ones. @type {string[]} */
-  #unhurried = [];
+  #deferred = [];
   /** @type {NodeJS.Timeout | undefined} */
-  #unhurriedTimer;
-  #unhurriedSince = 0;
+  #deferredTimer;
+  #deferredSince = 0;
   #quietChecks = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog;
@@ -101,10 +104,16 @@ export class Stream {
   constructor(socket, handlers, openMs) {
     this.#socket = /** @type {import('ws').WebSocket} */ (socket);
     this.#handlers = handlers;
-    const cancel = afterPatience(openMs, () => this.#fail(unavailable(`no stream within ${openMs} ms`)));
+
+    const cancel = setLoopTimeout(openMs, () => this.#fail(unavailable(`no stream within ${openMs} ms`)));
     this.opened = new Promise((resolve, reject) => {
-      this.#settleOpening = (error) => (cancel(), error ? reject(error) : resolve());
+      this.#settleOpening = (error) => {
+        cancel();
+        if (error) reject(error);
+        else resolve();
+      };
     });
+
     this.#socket
       .on('upgrade', (response) => (this.#tcp = response.socket))
       .on('unexpected-response', (_, response) => void refusalOf(response).then((error) => this.#fail(error)))
@@ -133,9 +142,11 @@ export class Stream {
    */
   request(type, body, onResponse, payload) {
     if (this.isClosed) return queueMicrotask(() => onResponse(0, undefined));
-    if (type === 'end') this.#hurry();
+    if (type === 'end') this.#sendDeferred();
+
     const id = this.#freeIds.pop() ?? this.#requests.length;
     this.#requests[id] = onResponse;
+
     const text = `{"type":"${type}","id":${id},"body":${body}}`;
     this.#send(payload ? binaryFrame(text, payload) : text);
   }
@@ -157,12 +168,14 @@ export class Stream {
    */
   #end(code, reason) {
     if (this.isClosed) return;
-    this.#hurry();
+
+    this.#sendDeferred();
     this.isClosed = true;
     clearInterval(this.#watchdog);
     this.#write();
     if (code === 1000 && this.#tcp) this.#socket.close(code);
     this.#socket.terminate();
+
     this.#settleOpening(unavailable(`the stream was closed with ${code} ${reason}`.trim()));
     this.#handlers.closed(this, code, reason);
     for (const caller of this.#cancellable.values()) caller.abort();
@@ -175,10 +188,13 @@ export class Stream {
    */
   #receive(data, isBinary) {
     if (this.isClosed) return;
+
     try {
       const message = isBinary ? decodeBinary(data) : JSON.parse(data.toString());
       if (!Array.isArray(message)) return this.#handle(message);
-      for (const frame of message) if (!this.isClosed) this.#handle(frame);
+      for (const frame of message) {
+        if (!this.isClosed) this.#handle(frame);
+      }
     } catch (error) {
       // The sender of a delivery that is lost with its stream follows up with a notice.
       this.#handlers.error(error);
@@ -189,6 +205,7 @@ export class Stream {
   /** @param {any} frame */
   #handle(frame) {
     if (frame.seq !== undefined) return this.#serve(frame);
+
     if (frame.type === 'response') {
       const onResponse = this.#requests[frame.re];
       if (!onResponse) return;
@@ -225,19 +242,26 @@ export class Stream {
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
     const body = type === 'deliver' && !sent.kind ? withKind(sent) : sent;
-    if (typeof body.data_b64 === 'string')
-      Object.assign(body, { data: Buffer.from(body.data_b64, 'base64'), data_b64: undefined });
+    if (typeof body.data_b64 === 'string') {
+      body.data = Buffer.from(body.data_b64, 'base64');
+      body.data_b64 = undefined;
+    }
+
     const caller = type === 'query' || body.kind === 'call' ? new AbortController() : undefined;
     const result =
       caller && type === 'query'
         ? this.#handlers.query(body, caller.signal)
         : this.#handlers.deliver(body, caller?.signal);
     if (!(result instanceof Promise)) return this.#answer(seq, result, body.kind === 'session' && body.ack === 'none');
+
     if (caller) this.#cancellable.set(seq, caller);
     // The acknowledgement is needless if the result comes in this turn.
     this.#flushSoon(false);
     result
-      .catch((error) => (this.#handlers.error(error), {}))
+      .catch((error) => {
+        this.#handlers.error(error);
+        return {};
+      })
       .then((body) => {
         this.#cancellable.delete(seq);
         if (!caller?.signal.aborted) this.#answer(seq, body);
@@ -252,31 +276,38 @@ export class Stream {
   #answer(seq, body, mayWait) {
     if (this.isClosed) return;
     this.#acknowledged = Math.max(this.#acknowledged, seq);
-    const text = isWritten(body) ? '"written"' : fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES);
+
+    const text = isWritten(body) ? '"written"' : encodeResult(body, this.hello.frame_bytes_max - ENVELOPE_BYTES);
     const frame = `{"type":"result","re":${seq},"body":${text}}`;
-    if (!mayWait) this.#send(frame);
-    else if (this.#unhurried.push(frame) >= UNHURRIED_MAX.results) this.#hurry();
-    else if (!this.#unhurriedTimer) {
-      this.#unhurriedTimer = setTimeout(this.#hurry, UNHURRIED_MAX.ms);
-      this.#unhurriedSince = performance.now();
+
+    if (!mayWait) return this.#send(frame);
+
+    this.#deferred.push(frame);
+    if (this.#deferred.length >= DEFERRED_MAX.results) {
+      this.#sendDeferred();
+    } else if (!this.#deferredTimer) {
+      this.#deferredTimer = setTimeout(this.#sendDeferred, DEFERRED_MAX.ms);
+      this.#deferredSince = performance.now();
     }
   }
 
-  #hurry = () => {
-    clearTimeout(this.#unhurriedTimer);
-    this.#unhurriedTimer = undefined;
-    for (const frame of this.#unhurried.splice(0)) this.#send(frame);
+  #sendDeferred = () => {
+    clearTimeout(this.#deferredTimer);
+    this.#deferredTimer = undefined;
+    for (const frame of this.#deferred.splice(0)) this.#send(frame);
   };
 
   /** @param {string | Buffer} frame */
   #send(frame) {
     this.#flushSoon(true);
+
     const isText = typeof frame === 'string';
     if (!isText || this.#gathered.length + frame.length > ARRAY_LENGTH_MAX) {
       if (!this.#isCorked) this.#tcp?.cork();
       this.#isCorked = true;
       this.#sendGathered();
     }
+
     if (!isText) return this.#socket.send(frame);
     this.#isArray = this.#gathered !== '';
     this.#gathered = this.#isArray ? `${this.#gathered},${frame}` : frame;
@@ -295,6 +326,7 @@ export class Stream {
   #flushSoon(mayHurry) {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
+
     const now = performance.now();
     if (mayHurry && now - this.#dueSince >= QUIET_MS) process.nextTick(this.#flush);
     else setImmediate(this.#flush);
@@ -303,7 +335,8 @@ export class Stream {
 
   #flush = () => {
     if (this.isClosed) return;
-    if (this.#unhurriedTimer && this.#dueSince - this.#unhurriedSince >= JOIN_AFTER_MS) this.#hurry();
+    if (this.#deferredTimer && this.#dueSince - this.#deferredSince >= JOIN_AFTER_MS) this.#sendDeferred();
+
     if (this.#received > this.#acknowledged) this.#send(`{"type":"ack","seq":${this.#received}}`);
     this.#acknowledged = this.#received;
     this.#write();
@@ -312,7 +345,8 @@ export class Stream {
   #write() {
     this.#sendGathered();
     if (this.#isCorked) this.#tcp?.uncork();
-    this.#isCorked = this.#isFlushDue = false;
+    this.#isCorked = false;
+    this.#isFlushDue = false;
   }
 }
 
@@ -350,7 +384,7 @@ function binaryFrame(text, payload) {
  * @param {any} body
  * @param {number} bytesMax
  */
-function fitted(body, bytesMax) {
+function encodeResult(body, bytesMax) {
   let code = 'too_large';
   try {
     const text = JSON.stringify(body);
@@ -358,8 +392,10 @@ function fitted(body, bytesMax) {
   } catch {
     code = 'invalid';
   }
+
   const error = { code, message: `the answer is no JSON of at most ${bytesMax} bytes` };
   if (body.call) return JSON.stringify({ call: { status: 'answered', error } });
+
   const bare = (/** @type {any} */ one) => ('reply' in one ? { ...one, reply: undefined, reply_error: code } : one);
   return JSON.stringify({ results: body.results?.map(bare) });
 }
@@ -371,10 +407,14 @@ function fitted(body, bytesMax) {
 async function refusalOf(response) {
   let text = '';
   try {
-    for await (const chunk of response.setEncoding('utf8')) if ((text += chunk).length > REFUSAL_BYTES_MAX) break;
+    for await (const chunk of response.setEncoding('utf8')) {
+      text += chunk;
+      if (text.length > REFUSAL_BYTES_MAX) break;
+    }
   } catch {
     // The status says enough.
   }
+
   const status = response.statusCode ?? 0;
   return errorOf(errorBody(status, text), false, { status });
 }
