@@ -18,7 +18,7 @@ export type Acknowledge = (error?: ReplyError, reply?: unknown) => unknown;
  * Pushes with one continuous numbering: those of a connection, and of the connections that resume
  * it.
  */
-export interface PushStream {
+export interface PushSequence {
   /** Number of the last received push. */
   _seq: number;
   /** Connection that takes the acknowledgements. */
@@ -43,7 +43,7 @@ interface Unacked {
 }
 
 /** Starts a numbering. An acknowledgement covers all earlier pushes, so each waits for these. */
-export function createPushStream(link: Link): PushStream {
+export function createPushSequence(link: Link): PushSequence {
   const unacked: Unacked[] = [];
   /** Push that is acknowledged when the pause is over. */
   let due = 0;
@@ -56,27 +56,32 @@ export function createPushStream(link: Link): PushStream {
 
   const send = (seq: number, data?: unknown): void => {
     // Even an empty list tells the gateway that the other pushes have no reply to give.
-    stream._link._write({ type: 'ack', seq, data, errors: Object.fromEntries(errors) });
+    sequence._link._write({ type: 'ack', seq, data, errors: Object.fromEntries(errors) });
     errors = [];
     due = 0;
   };
 
   const settle = (push: Unacked, error: ReplyError = 'missing', reply?: unknown): boolean => {
     if (push._isDone) return push._reply !== undefined;
+
     push._isDone = true;
     push._error = error;
     push._reply = reply;
     flush();
+
     const [first] = unacked;
-    if (first && unacked.some((later) => later._isDone && !later._isSkipped)) after(REPLY_WAIT_MS, () => settle(first));
+    const isHoldingUp = unacked.some((later) => later._isDone && !later._isSkipped);
+    if (first && isHoldingUp) after(REPLY_WAIT_MS, () => settle(first));
+
     if (push._thrown) throw push._thrown;
     return true;
   };
 
   const flush = (): void => {
-    for (let push; (push = unacked[0])?._isDone; ) {
+    for (let push = unacked[0]; push?._isDone; push = unacked[0]) {
       unacked.shift();
       if (!push._isSkipped) due = push._seq;
+
       try {
         // JSON leaves a function out, and the parser then throws.
         if (push._reply !== undefined) send(due, JSON.parse(JSON.stringify(push._reply)));
@@ -84,8 +89,13 @@ export function createPushStream(link: Link): PushStream {
         push._thrown = error as Error;
         push._error = error instanceof SwitchboardError ? 'too_large' : 'invalid';
       }
-      if (push._error && errors.push([push._seq, push._error]) >= ACK_ERRORS_MAX) send(push._seq);
+
+      if (push._error) {
+        errors.push([push._seq, push._error]);
+        if (errors.length >= ACK_ERRORS_MAX) send(push._seq);
+      }
     }
+
     if (due && !isPausing) {
       send(due);
       isPausing = true;
@@ -96,7 +106,7 @@ export function createPushStream(link: Link): PushStream {
     }
   };
 
-  const stream: PushStream = {
+  const sequence: PushSequence = {
     _seq: 0,
     _link: link,
     _expectAck(seq) {
@@ -113,10 +123,11 @@ export function createPushStream(link: Link): PushStream {
       const isDue = unconfirmed >= RECEIPT_PUSHES && Math.abs(Date.now() - confirmedAt) >= RECEIPT_PAUSE_MS;
       // A draining gateway has to keep all pushes after the number that the next gateway was given.
       if (!isDue || due || unacked.length || from._goodbye) return;
+
       from._write({ type: 'ack', seq });
       unconfirmed = 0;
       confirmedAt = Date.now();
     },
   };
-  return stream;
+  return sequence;
 }

@@ -21,7 +21,10 @@ export interface Calls {
   _end(): void;
 }
 
-type Outcome = [field: 'data' | 'error', value: unknown];
+interface Outcome {
+  _field: 'data' | 'error';
+  _value: unknown;
+}
 
 const noHandler: Handler = () => {
   throw new HandlerError('no_handler', 'the client has no handler for this event');
@@ -45,13 +48,17 @@ export function createCalls(send: (text: string) => unknown): Calls {
       const stop = after(timeoutMs, () => {
         cancel(id, 'timeout');
       });
+
       const end = (reason?: SwitchboardError): void => {
         stop();
         running.delete(id);
-        if (!running.size) for (const resolve of waiting.splice(0)) resolve();
+        if (!running.size) {
+          for (const resolve of waiting.splice(0)) resolve();
+        }
         // A listener of the signal must not run while the client closes a connection.
         if (reason) soon(() => { abort.abort(reason); });
       };
+
       calls._isUsed = true;
       running.set(id, end);
       void outcomeOf(() => handler(data, { id, event, signal: abort.signal, timeoutMs })).then((outcome) => {
@@ -74,18 +81,22 @@ export function createCalls(send: (text: string) => unknown): Calls {
 /** Of an error other than a `HandlerError`, only the message leaves the client. */
 async function outcomeOf(run: () => unknown): Promise<Outcome> {
   try {
-    return ['data', (await run()) ?? null];
+    return { _field: 'data', _value: (await run()) ?? null };
   } catch (thrown) {
-    if (thrown instanceof HandlerError) return ['error', { code: thrown.code, message: thrown.message, data: thrown.data }];
+    if (thrown instanceof HandlerError) {
+      return { _field: 'error', _value: { code: thrown.code, message: thrown.message, data: thrown.data } };
+    }
+
     const message = (thrown as { message?: unknown } | undefined)?.message ?? thrown;
-    return ['error', { code: 'failed', message: typeof message === 'string' ? message : '' }];
+    return { _field: 'error', _value: { code: 'failed', message: typeof message === 'string' ? message : '' } };
   }
 }
 
 /** Returns the frame of an answer. A gateway would close the socket for a frame above the limit. */
-function encode(id: string, [field, value]: Outcome, bytesMax: number): string {
+function encode(id: string, { _field: field, _value: value }: Outcome, bytesMax: number): string {
   const frame = (name: string, json: string): string => `{"type":"answer","re":${JSON.stringify(id)},"${name}":${json}}`;
   const failure = (code: string, message: string): string => frame('error', JSON.stringify({ code, message }));
+
   let json: string | undefined;
   try {
     json = JSON.stringify(value);
@@ -93,6 +104,7 @@ function encode(id: string, [field, value]: Outcome, bytesMax: number): string {
     // A cycle or a BigInt throws, and a function or a symbol gives no text.
   }
   if (!json) return failure('invalid', 'the answer has no JSON form');
+
   const text = frame(field, json);
   const fits = text.length <= bytesMax && bytesOf(text) <= bytesMax;
   return fits ? text : failure('too_large', `the answer has more than ${String(bytesMax)} bytes`);

@@ -4,7 +4,7 @@ import type { Frame } from './protocol.js';
 import type { Transport } from './types.js';
 
 /** End of a connection. */
-export interface Ending {
+export interface CloseInfo {
   code: number;
   reason: string;
   /** Time after which the gateway accepts the client again. */
@@ -24,25 +24,26 @@ export interface Channel {
 /** No call comes before the channel is returned, or after its end. */
 export interface ChannelOwner {
   _received(frame: Frame): void;
-  _ended(ending: Ending): void;
+  _ended(ending: CloseInfo): void;
 }
 
 /** Opens a channel to the gateway with this WebSocket URL. */
 export type Dial = (url: string, owner: ChannelOwner) => Channel;
 
 /** End without a close code. */
-export function broken(reason: string): Ending {
+export function broken(reason: string): CloseInfo {
   return { code: 1006, reason };
 }
 
 /** Reads why a gateway refused the request, and which others accept clients. */
-export async function readRefusal(status: number, retryAfter: unknown, read: () => Promise<string>): Promise<Ending> {
+export async function readRefusal(status: number, retryAfter: unknown, read: () => Promise<string>): Promise<CloseInfo> {
   let answer: { error?: { message?: string }; gateways?: string[] } = {};
   try {
     answer = { ...(JSON.parse(await read()) as typeof answer) };
   } catch {
     // The response is that of a proxy.
   }
+
   const { error, gateways } = answer;
   return {
     ...broken(`status ${String(status)} ${error?.message ?? ''}`),

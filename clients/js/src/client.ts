@@ -1,5 +1,6 @@
 /** Client of a Switchboard cluster. */
 
+import type { Acknowledge } from './acks.js';
 import { type Connector, createConnector } from './connector.js';
 import { createCredentials, type Credentials } from './credentials.js';
 import { Emitter, FAILED } from './emitter.js';
@@ -17,10 +18,10 @@ import { createRegistrations, type Registration, type Registrations } from './re
 import { createSession, type Session } from './session.js';
 import { createStatus, type Status } from './status.js';
 import { createStore, type Store } from './storage.js';
-import { createStreams, type Streams } from './streams.js';
+import { createStoredStreams, type StoredStreams } from './streams.js';
 import type { Subscription } from './subscription.js';
 import { after, nothing, soon } from './timers.js';
-import type { Delivery, Topic } from './topic.js';
+import { type Delivery, type Topic, withoutAck } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
 import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Push } from './types.js';
 import type { SendOptions, State, SubscribeOptions, UserId } from './types.js';
@@ -43,7 +44,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   private readonly _credentials: Credentials;
   private readonly _connector: Connector;
   private readonly _store: Store | undefined;
-  private readonly _streams: Streams;
+  private readonly _streams: StoredStreams;
   private readonly _topics: Topics;
   private readonly _users: Registrations<FollowedUser>;
   private readonly _sends: Outbox;
@@ -67,33 +68,39 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     super();
     const urls = [url].flat().map(checkUrl);
     if (!urls.length) throw new TypeError('no gateway URL');
+
     const { topics = [], inbox = {}, timeout = 10_000, presenceGrace = 5000 } = options;
     const renew = options.getToken && (() => this.refresh());
-    this._identity = this._options = options;
+    this._options = options;
+    this._identity = options;
     this._urls = urls;
     this._timeoutMs = timeout;
+
     this._store = createStore(urls, options);
     this._session = createSession(this._store, true);
     this._credentials = createCredentials(options, timeout);
     this._connector = createConnector(urls, options, timeout, this._credentials, this);
+
     const positions = createPositionStore(appOf(urls), options, (error) => {
       // A listener must not run while the client builds a frame.
       soon(() => {
         this._failed(error);
       });
     });
-    this._streams = createStreams(inbox, positions, timeout, (gap) => {
-      this._topics._push([gap, nothing]);
+    this._streams = createStoredStreams(inbox, positions, timeout, (gap) => {
+      this._topics._push(withoutAck(gap));
     });
     this._topics = createTopics(timeout, presenceGrace, renew, this._streams, this);
     this._users = createRegistrations(timeout, 'follow', 'users', renew, (_, error) => {
       if (error) this._failed(error);
     });
+
     this._sends = createOutbox(timeout, this);
     this._publishes = createOutbox(timeout, this, createBucket(PUBLISHES_PER_S), toJson);
     this._status = createStatus(timeout, (error) => {
       this._failed(error);
     });
+
     for (const topic of topics) this._initial.set(topic, this.subscribe(topic));
   }
 
@@ -104,12 +111,14 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   /** Connects, and stays connected until `disconnect()` or a final refusal. */
   connect(): void {
     if (this._state !== DISCONNECTED) return;
+
     // The connector shares the array.
     Object.assign(this._urls, this._urls.map(resolveUrl));
     this._ignoreWake = onWake(() => {
       this.probe();
     });
     this._saveAtPageHide();
+
     this._connector._start();
     this._lost('connecting', { code: 0, reason: 'connect called' });
   }
@@ -130,6 +139,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     const event = { code: 0, reason: 'reset called' };
     this._connector._stop();
     this._lost(DISCONNECTED, event, true);
+
     this._identity = identity;
     this._credentials._use(identity.token);
     this._session = createSession(this._store);
@@ -139,6 +149,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     this._status._set(null);
     this._streams._reset();
     this._topics._reset();
+
     if (wasRunning) this._emit(DISCONNECTED, event);
   }
 
@@ -165,6 +176,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
         if (this._state === 'connecting') this._waiting.add(settle);
         else settle();
       };
+
       const stop = after(timeout, settle);
       // `connect()` may follow in the same task: React runs the effects of children first.
       if (this._state === DISCONNECTED) soon(wait);
@@ -275,11 +287,15 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     const user = userName(this._identity.user);
     const { device, heartbeat } = this._options;
     const subject = user ?? userName(this._credentials._claims().sub);
+
     const wanted = this._topics._greeting();
     const resume = this._session._position(subject, [...wanted.keys()]);
     const starts = this._streams._greeting(subject, this._session._inherited(), !!resume);
-    const topics = [...wanted].filter(([name, topic]) => !topic._authorize && !this._streams._hasStart(name)).map(([name]) => name);
+    const topics = [...wanted]
+      .filter(([name, topic]) => !topic._authorize && !this._streams._hasStart(name))
+      .map(([name]) => name);
     this._isResuming = !!resume;
+
     // A handler may be added at any time. Until then callers get `no_handler` at once.
     const features = { topic_events: true, calls: true };
     return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), ...features, ...starts };
@@ -301,6 +317,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     this._state = state;
     this._topics._lost(state === DISCONNECTED);
     this._use();
+
     if (state === DISCONNECTED) {
       this._sends._stop();
       this._publishes._stop();
@@ -308,6 +325,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
       this._ignorePageHide();
       for (const settle of this._waiting) settle();
     }
+
     if (!isQuiet) this._emit(state as 'connecting', event);
   }
 
@@ -316,13 +334,16 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     const arrival = this._session._welcomed(link, frame);
     const event = { ...frame, resumed: arrival.resumed, missed: arrival.missed, transport: link._channel._transport };
     delete event.resume;
+
     const isPositioned = this._streams._welcomed(link, frame.user);
     this._state = 'connected';
     this._connected = event;
     this._saveAtPageHide();
+
     this._use(link, arrival._isOtherUser);
     for (const settle of this._waiting) settle();
     this._topics._welcomed(link, arrival, this._isResuming && frame.missed !== undefined);
+
     this._emit('connected', event);
     // Only `connect` can start the inbox, and an opaque token shows its user no sooner than this.
     if (!isPositioned && link === this._connector._link) this._suspend(0, 'another user');
@@ -333,7 +354,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     if (frame.type === 'push') {
       this._push(link, frame);
     } else if (frame.type === 'synced' || frame.type === 'gap' || frame.type === 'position') {
-      if (this._accepts(link, frame)) this._topics._push([frame, nothing]);
+      if (this._accepts(link, frame)) this._topics._push(withoutAck(frame));
     } else if (frame.type === 'call') {
       link._calls._run(frame, this._handlers.find((entry) => entry._event === frame.event)?._handler);
     } else if (frame.type === 'cancel') {
@@ -360,7 +381,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   }
 
   /** @internal */
-  _deliver([frame, acknowledge]: Delivery, subscribed?: Topic): void {
+  _deliver({ _frame: frame, _acknowledge: acknowledge }: Delivery, subscribed?: Topic): void {
     const { topic, position } = frame;
     const deliver = (): void => {
       if (frame.type === 'push') {
@@ -375,6 +396,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
         subscribed?._emit('gap', event);
       }
     };
+
     if (isStored(frame)) this._streams._pass(frame, deliver);
     else deliver();
   }
@@ -394,7 +416,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     }
   }
 
-  private _emitPush(frame: PushFrame, acknowledge: Delivery[1], subscribed?: Topic): void {
+  private _emitPush(frame: PushFrame, acknowledge: Acknowledge, subscribed?: Topic): void {
     const { seq, id, event, topic, position, from, volatile, data, data_b64: base64 } = frame;
     const push: Push = {
       id,
@@ -408,6 +430,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
         if (acknowledge('', answer ?? null) === false) this._failed(new SwitchboardError('too_late', 'reply after the ack'));
       },
     };
+
     const results = [...this._emit('push', push as PushOf<Events>), ...(subscribed?._emit('push', push) ?? [])];
     // The rejection of a listener stays unhandled, as an error of the application.
     void Promise.all(results);
@@ -419,13 +442,14 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   private _push(link: Link, frame: PushFrame): void {
     if (frame.volatile) {
       // After a move, a late one of the old connection would overwrite newer ones.
-      if (link === this._connector._link && this._session._isNew(link, frame)) this._topics._push([frame, nothing]);
+      if (link === this._connector._link && this._session._isNew(link, frame)) this._topics._push(withoutAck(frame));
       return;
     }
+
     const isNew = this._session._isNew(link, frame);
     if (!frame.position || this._accepts(link, frame)) {
       const acknowledge = frame.ack ? link._pushes._expectAck(frame.seq) : nothing;
-      if (isNew) this._topics._push([frame, acknowledge]);
+      if (isNew) this._topics._push({ _frame: frame, _acknowledge: acknowledge });
       else acknowledge();
     } else if (frame.ack) {
       // An ignored stored push comes again. A receipt for it would look like its acknowledgement.

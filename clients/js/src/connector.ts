@@ -1,6 +1,6 @@
 /** Choice of gateways, reconnects, and moves between gateways. */
 
-import type { Ending } from './channel.js';
+import type { CloseInfo } from './channel.js';
 import type { Credentials } from './credentials.js';
 import { appOf } from './environment.js';
 import { SwitchboardError, toError } from './errors.js';
@@ -18,7 +18,7 @@ export interface ConnectorOwner {
   _welcomed(link: Link, frame: protocol.WelcomeFrame): void;
   _received(link: Link, frame: protocol.Frame): void;
   /** There is no connection, and the client reconnects or stays away. */
-  _lost(state: 'connecting' | 'disconnected', ending: Ending, isQuiet?: unknown): void;
+  _lost(state: 'connecting' | 'disconnected', ending: CloseInfo, isQuiet?: unknown): void;
   _failed(error: SwitchboardError): void;
 }
 
@@ -44,14 +44,16 @@ export function createConnector(
   owner: ConnectorOwner,
 ): Connector {
   const { minReconnectDelay = 500, maxReconnectDelay = 20_000 } = options;
-  const network: Network = { _patience: 1, _latencyMs: 0 };
+  const network: Network = { _timeoutFactor: 1, _latencyMs: 0 };
   const openChannel = createDial(options, timeoutMs);
+
   /** Position in the list of URLs. */
   let turn = Math.floor(Math.random() * urls.length);
   /** URLs that a gateway has named. They are tried first. */
   let hints: string[] = [];
   /** Parameter `app`, which the URLs from gateways lack. */
   const app = appOf(urls);
+
   /** Connection attempt, from the request for a token until `welcome`. */
   let attempt: { _since: number; _link?: Link; _greeting?: { token: string | undefined } } | undefined;
   /** Connection in use, if its gateway does not answer. An attempt looks for another gateway. */
@@ -61,14 +63,16 @@ export function createConnector(
   let doubted: Link | undefined;
   /** URL that the next attempt skips. */
   let silentUrl = '';
+
   /** Number of stops. A listener of the application may stop the client at any event. */
   let stops = 0;
   /** End of a connection during a move. It is reported only if the move fails. */
-  let unreported: Ending | undefined;
+  let unreported: CloseInfo | undefined;
   /** Connections that were replaced, and are read until the gateway closes them. */
   const old = new Set<Link>();
   let stopAttempt = nothing;
   let stopRefresh = nothing;
+
   /** Time before which the gateway does not want the client back. */
   let notBefore = 0;
   let failures = 0;
@@ -95,6 +99,7 @@ export function createConnector(
     const inWindowMs = windowMs > 0 ? Math.max(windowMs / 2, minReconnectDelay) : Infinity;
     const backoffMs = Math.min(maxReconnectDelay, inWindowMs, minReconnectDelay * limits.BACKOFF_FACTOR ** failures);
     const jitterMs = isUrgent && !failures ? 0 : Math.random() * backoffMs;
+
     failures += 1;
     dialIn(afterMs + jitterMs);
     notBefore -= jitterMs;
@@ -104,9 +109,12 @@ export function createConnector(
     stops += 1;
     abandon();
     stopRefresh();
+
     for (const link of [...old, connector._link]) link?._close(code);
     old.clear();
-    connector._link = unreported = suspect = undefined;
+    connector._link = undefined;
+    unreported = undefined;
+    suspect = undefined;
   };
 
   const stop = (): void => {
@@ -122,7 +130,7 @@ export function createConnector(
     if (!suspect) owner._failed(error);
   };
 
-  const giveUp = (ending: Ending): void => {
+  const giveUp = (ending: CloseInfo): void => {
     stop();
     owner._lost('disconnected', ending);
   };
@@ -146,13 +154,17 @@ export function createConnector(
   const nextUrl = (): string => {
     const hint = hints.shift();
     if (hint) return app ? hint + (hint.includes('?') ? '&' : '?') + app : hint;
+
     if (urls[turn % urls.length] === silentUrl) turn += 1;
     silentUrl = '';
     return urls[turn++ % urls.length] ?? '';
   };
 
   /** Returns the connection in use, if its gateway drains and it has brought calls. */
-  const leaving = (): Link | undefined => (connector._link?._goodbye && connector._link._calls._isUsed ? connector._link : undefined);
+  const leaving = (): Link | undefined => {
+    const { _link: link } = connector;
+    return link?._goodbye && link._calls._isUsed ? link : undefined;
+  };
 
   /**
    * Greets the next gateway once the draining one has all answers: the greeting has the old
@@ -164,17 +176,22 @@ export function createConnector(
       await busy;
       // A gateway handles frames in order, so it confirms the probe after the answers.
       await former._request(PROBE, limits.ANSWER_MS).catch(nothing);
-    } while (attempt?._link === link && (busy = former._calls._busy()));
-    if (attempt?._link === link) greet(link);
+      if (attempt?._link !== link) return;
+      busy = former._calls._busy();
+    } while (busy);
+
+    greet(link);
   };
 
   const dial = async (): Promise<void> => {
     const current: typeof attempt = { _since: Date.now() };
     const helloMs = Math.max(limits.HELLO_MS, 2 * network._latencyMs) * 2 ** failures;
     attempt = current;
+
     const busy = leaving()?._calls._busy();
     if (busy) await busy;
     if (attempt !== current) return;
+
     limitAttempt(suspect ? Math.min(helloMs, timeoutMs) : timeoutMs);
     try {
       await credentials._prepare();
@@ -188,10 +205,12 @@ export function createConnector(
   const suspected = (link: Link, isSuspect: boolean): void => {
     // After `goodbye` a move is under way.
     if (link._goodbye) return;
+
     suspect = isSuspect ? link : undefined;
     suspectedAt = Date.now();
     silentUrl = suspect?._url ?? '';
     failures = 0;
+
     if (isSuspect) dialIn((Math.random() * minReconnectDelay) / 2);
     else abandon();
   };
@@ -200,7 +219,8 @@ export function createConnector(
     if (suspect && attempt) {
       // After a slow handshake the silence may be that of a large message on a busy network.
       const handshakeMs = Date.now() - attempt._since;
-      if (handshakeMs * limits.SILENT_HANDSHAKES > Date.now() - suspectedAt + limits.STREAM_GAP_MS + limits.ANSWER_MS) {
+      const silenceMs = Date.now() - suspectedAt + limits.STREAM_GAP_MS + limits.ANSWER_MS;
+      if (handshakeMs * limits.SILENT_HANDSHAKES > silenceMs) {
         failures += 1;
         dialIn(limits.HELLO_MS);
       } else {
@@ -208,6 +228,7 @@ export function createConnector(
         suspect._giveUp();
       }
     }
+
     if (attempt?._link !== link) return;
     attempt._greeting = { token: credentials._token };
     link._write({ type: 'connect', id: 0, ...attempt._greeting, ...owner._greeting() });
@@ -217,8 +238,11 @@ export function createConnector(
     const { _token: token } = credentials;
     // The token was replaced after the `connect` frame.
     if (token !== attempt?._greeting?.token) link._write({ type: 'refresh', token });
+
     stopAttempt();
-    attempt = unreported = undefined;
+    attempt = undefined;
+    unreported = undefined;
+
     if (connector._link) {
       old.add(connector._link);
       connector._link._retire(limits.RETIRE_MS);
@@ -227,11 +251,13 @@ export function createConnector(
       for (const former of old) former._close();
       old.clear();
     }
+
     user = frame.user;
     connector._link = link;
     hints = [];
     welcomedAt = Date.now();
     credentials._isUsed = true;
+
     scheduleRefresh();
     if (link === doubted) link._probe();
     owner._welcomed(link, frame);
@@ -264,8 +290,9 @@ export function createConnector(
     }
   };
 
-  const ended = (link: Link, ending: Ending): void => {
+  const ended = (link: Link, ending: CloseInfo): void => {
     if (old.delete(link)) return;
+
     // A close for another reason, such as a kick while the gateway drains, has its own code.
     const goodbye = ending.code < 4000 || ending.code === link._goodbye?.code ? link._goodbye : undefined;
     const { code, reason } = goodbye ?? ending;
@@ -273,26 +300,31 @@ export function createConnector(
     // The next attempt has begun or is scheduled.
     const isMoving = wasServing && link._goodbye?.code === protocol.DRAIN;
     const isReplaced = link === suspect && code === protocol.NO_PONG;
+
     const isRefused = code === protocol.UNAUTHORIZED || code === protocol.TOKEN_EXPIRED;
     const mayHelp = isRefused && credentials._refused();
     const isRejected = goodbye ? !goodbye.reconnect : code >= 4000 && code < protocol.WITH_BACKOFF;
     // The client answers `hello` at once, unless the page was frozen.
     const isFinal = isRejected && code !== protocol.CONNECT_TIMEOUT;
     const why = { code, reason: goodbye?.message ?? reason };
+
     // After a resume elsewhere, the old gateway may close the connection as superseded.
     if (isFinal && !mayHelp && !(isMoving && code === protocol.SUPERSEDED)) {
       giveUp(why);
       return;
     }
+
     const stopsBefore = stops;
     if (wasServing) {
-      connector._link = suspect = undefined;
+      connector._link = undefined;
+      suspect = undefined;
       lostAt = Date.now();
       stopRefresh();
       if (code === protocol.NO_PONG) {
-        network._patience = Math.min(network._patience * 2, limits.PATIENCE_MAX);
+        network._timeoutFactor = Math.min(network._timeoutFactor * 2, limits.TIMEOUT_FACTOR_MAX);
         if (!isReplaced) silentUrl = link._url;
       }
+
       if (Date.now() - welcomedAt > limits.STABLE_MS) failures = 0;
       // A gateway that drains closes the old socket right before the new one gets `welcome`.
       if (isMoving && attempt) unreported = why;
@@ -300,9 +332,11 @@ export function createConnector(
     } else {
       failed(new SwitchboardError('connection_failed', why.reason, true, code));
     }
+
     if (isMoving || isReplaced || stops !== stopsBefore) return;
     hints = goodbye?.redirect ? [goodbye.redirect] : (ending._gateways ?? hints);
-    reconnect(goodbye?.after_ms ?? ending._afterMs ?? 0, code >= protocol.AT_ONCE && code < protocol.OF_SERVICES);
+    const isUrgent = code >= protocol.AT_ONCE && code < protocol.OF_SERVICES;
+    reconnect(goodbye?.after_ms ?? ending._afterMs ?? 0, isUrgent);
   };
 
   const scheduleRefresh = (): void => {

@@ -56,6 +56,7 @@ export async function fetchToken(getToken: TokenSource | undefined, timeoutMs: n
   } finally {
     stop?.();
   }
+
   if (!token) throw new SwitchboardError('unauthorized', 'getToken returned no token');
   // The message shows no part of the value, which may contain the token.
   if (typeof token !== 'string') throw toError(`getToken must return the token as a string, not a value of type ${typeof token}`, 'token');
@@ -82,6 +83,7 @@ export function createCredentials({ token, getToken }: Options<UserId>, timeoutM
     const renewed = unquote(given) ?? (await fetchToken(getToken, timeoutMs));
     if (since === login) await offer?.(renewed);
     if (since !== login) throw disconnected();
+
     credentials._token = renewed;
     isStale = false;
   };
@@ -106,11 +108,13 @@ export function createCredentials({ token, getToken }: Options<UserId>, timeoutM
     },
     _renew(offer, given) {
       if (waiting && !given) return waiting;
+
       const since = login;
       const renewal: Promise<void> = lastRenewal.then(() => {
         if (waiting === renewal) waiting = undefined;
         return replace(since, given, offer);
       });
+
       if (!given) waiting = renewal;
       lastRenewal = Promise.allSettled([renewal]);
       return renewal;

@@ -47,6 +47,7 @@ export class Emitter<Events extends object> {
       if (once) this._listeners[event]?.delete(listener);
       if (called?.has(listener)) return undefined;
       called?.add(listener);
+
       try {
         return listener(value);
       } catch (error) {
@@ -61,7 +62,9 @@ export class Emitter<Events extends object> {
 
   /** @internal */
   _add<Name extends keyof Events>(event: Name, listener: Listener<Events[Name]>, once = false): this {
-    (this._listeners[event] ??= new Map()).set(listener, once);
+    const listeners = this._listeners[event] ?? new Map<Listener<Events[Name]>, boolean>();
+    listeners.set(listener, once);
+    this._listeners[event] = listeners;
     return this;
   }
 }

@@ -16,6 +16,7 @@ export function onWake(wake: () => void): () => void {
     // Some events belong to the document, and reach the window only in the capture phase.
     for (const event of EVENTS) scope[method]?.(event, listener, true);
   };
+
   change('addEventListener');
   return () => {
     change('removeEventListener');
@@ -36,12 +37,14 @@ export function onPageHide(leave: () => void): () => void {
 export function checkUrl(given: string): string {
   const { location } = globalThis as unknown as Partial<Window>;
   if (isRelative(given) && !location) return given;
+
   const url = isRelative(given) ? new URL(given, location?.href).href : given;
   const [, host, path = '', query = ''] = /^(?:ws|http)(s?:\/\/[^/?#]+)([^?#]*)(\?[^#]*)?$/i.exec(url) ?? [];
   if (!host || /[?&](user|token|device|topics)=/.test(query)) {
     // The message does not show the URL, because that may have a token.
     throw new TypeError('not a gateway URL, or with user, token, device or topics in it');
   }
+
   return `ws${host}${path.length > 1 ? path : '/ws'}${query}`;
 }
 

@@ -44,7 +44,11 @@ export interface PushSource {
  * @internal
  */
 export function listenTo<Data>(source: PushSource, event: string, listener: PushListener<Data>): () => void {
-  const filter = (push: Push): unknown => push.event === event && listener(push.data as Data, push as Push<Data>);
+  const filter = (push: Push): unknown => {
+    if (push.event !== event) return undefined;
+    return listener(push.data as Data, push as Push<Data>);
+  };
+
   source.on('push', filter);
   return () => {
     source.off('push', filter);

@@ -13,7 +13,7 @@ export const RETIRE_MS = 5000;
 export const STALE_ATTEMPT_MS = 2000;
 
 /** Largest multiplier of heartbeat time-outs. */
-export const PATIENCE_MAX = 16;
+export const TIMEOUT_FACTOR_MAX = 16;
 
 /** Pause between two checks of the heartbeat, at most. */
 export const WATCH_MS = 5000;

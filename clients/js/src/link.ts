@@ -1,8 +1,8 @@
 /** One connection: frames and requests. */
 
-import { createPushStream, type PushStream } from './acks.js';
+import { createPushSequence, type PushSequence } from './acks.js';
 import { type Calls, createCalls } from './calls.js';
-import { bytesOf, type Channel, type Dial, type Ending } from './channel.js';
+import { bytesOf, type Channel, type Dial, type CloseInfo } from './channel.js';
 import { connectionLost, SwitchboardError } from './errors.js';
 import { type Liveness, measure, type Network, watchLiveness } from './liveness.js';
 import type { ErrorFrame, Frame, GoodbyeFrame, OkFrame } from './protocol.js';
@@ -16,7 +16,7 @@ export const PROBE = { type: 'unsubscribe', topics: ['switchboard.probe'] };
 export interface Link {
   _url: string;
   _channel: Channel;
-  _pushes: PushStream;
+  _pushes: PushSequence;
   _calls: Calls;
   _pacer: Pacer;
   _goodbye?: GoodbyeFrame;
@@ -36,7 +36,7 @@ export interface Link {
 
 export interface LinkOwner {
   _received(link: Link, frame: Frame): void;
-  _ended(link: Link, ending: Ending): void;
+  _ended(link: Link, ending: CloseInfo): void;
   /** The gateway has not answered a probe, or has shown a sign of life after that. */
   _suspect(link: Link, isSuspect: boolean): void;
 }
@@ -56,15 +56,17 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
   let stopTimer = nothing;
   const openedAt = Date.now();
 
-  const end = (ending?: Ending, code?: number): void => {
+  const end = (ending?: CloseInfo, code?: number): void => {
     if (isOver) return;
     isOver = true;
+
     liveness?._stop();
     stopTimer();
     for (const settle of requests.values()) settle(connectionLost());
     link._calls._end();
     link._pacer._stop();
     link._channel._close(code, ending?.code === NO_PONG);
+
     if (ending) owner._ended(link, ending);
   };
 
@@ -74,6 +76,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
 
   const receive = (frame: Frame): void => {
     liveness?._heard(frame);
+
     if (frame.type === 'hello') {
       frameBytesMax = frame.frame_bytes_max;
       measure(network, Date.now() - openedAt);
@@ -88,6 +91,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
         _giveUp: giveUp,
       });
     }
+
     const settle = 're' in frame && requests.get(frame.re ?? 0);
     if (settle) settle(frame.type === 'ok' ? frame : refusal(frame));
     else owner._received(link, frame);
@@ -96,7 +100,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
   const link: Link = {
     _url: url,
     _channel: dial(url, { _received: receive, _ended: end }),
-    _pushes: undefined as unknown as PushStream,
+    _pushes: undefined as unknown as PushSequence,
     // Answers to calls do not count toward the rate.
     _calls: createCalls((text) => link._channel._send(text)),
     _pacer: createPacer((text) => link._channel._send(text)),
@@ -111,6 +115,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
       new Promise((resolve, reject) => {
         const id = ++lastId;
         const isSent = link._write({ ...frame, id });
+
         const settle = (answer: OkFrame | SwitchboardError): void => {
           stop();
           requests.delete(id);
@@ -121,6 +126,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
             resolve(answer);
           }
         };
+
         const stop = after(isSent ? timeoutMs : 0, () => {
           settle(isSent ? new SwitchboardError('timeout', 'no answer in time', true) : connectionLost());
         });
@@ -141,6 +147,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
       end(undefined, code);
     },
   };
-  link._pushes = createPushStream(link);
+
+  link._pushes = createPushSequence(link);
   return link;
 }

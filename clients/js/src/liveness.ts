@@ -11,7 +11,7 @@ import { after, nothing } from './timers.js';
 /** Speed of the network, as the connections of one client have found it. */
 export interface Network {
   /** Multiplier of timeouts. It grows while a large message does not arrive in time. */
-  _patience: number;
+  _timeoutFactor: number;
   /** Longest recent wait for an answer. */
   _latencyMs: number;
 }
@@ -37,9 +37,10 @@ export function measure(network: Network, latencyMs: number): void {
 
 export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: LivenessOwner): Liveness {
   const { heartbeat_ms: heartbeatMs, timeout_ms: timeoutMs } = welcome;
-  const { _patience: patience } = network;
+  const { _timeoutFactor: timeoutFactor } = network;
   const pauseMs = Math.min(heartbeatMs / 4, WATCH_MS);
-  const verdictMs = (timeoutMs / 2) * patience;
+  const verdictMs = (timeoutMs / 2) * timeoutFactor;
+
   let heardAt = Date.now();
   let checkedAt = heardAt;
   /** Silence while the page was awake. */
@@ -67,7 +68,7 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
     phase = 'probing';
     ask();
     stopWait();
-    stopWait = after(Math.max(ANSWER_MS * network._patience, 2 * network._latencyMs), () => {
+    stopWait = after(Math.max(ANSWER_MS * network._timeoutFactor, 2 * network._latencyMs), () => {
       phase = 'suspect';
       owner._suspect(true);
     });
@@ -75,7 +76,8 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
 
   const awaitFrame = (): void => {
     const dueMs = heartbeatMs + PING_SLACK_MS;
-    const limitMs = (streak < STREAM_PUSHES ? dueMs : Math.min(dueMs, STREAM_GAP_MS)) * network._patience;
+    const limitMs = (streak < STREAM_PUSHES ? dueMs : Math.min(dueMs, STREAM_GAP_MS)) * network._timeoutFactor;
+
     phase = 'listening';
     stopWait();
     stopWait = after(limitMs, awaitAnswer);
@@ -102,11 +104,11 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
     const passedMs = Date.now() - checkedAt;
     checkedAt += passedMs;
     silenceMs += pauseMs;
-    if (passedMs > pauseMs + ASLEEP_MS || silenceMs > (heartbeatMs + timeoutMs / 4) * patience) probe();
+    if (passedMs > pauseMs + ASLEEP_MS || silenceMs > (heartbeatMs + timeoutMs / 4) * timeoutFactor) probe();
   }, pauseMs);
 
   // The answer shows whether a large message has delayed the last connection.
-  if (patience > 1) ask();
+  if (timeoutFactor > 1) ask();
   awaitFrame();
 
   return {
@@ -115,16 +117,20 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
       if (now - heardAt >= STREAM_GAP_MS) streak = 0;
       heardAt = now;
       silenceMs = 0;
+
       if (frame.type === 'push') streak += 1;
       if (frame.type === 'ping') measure(network, 0);
-      if (frame.type === 'ping' || frame.type === 'push') network._patience = 1;
+      if (frame.type === 'ping' || frame.type === 'push') network._timeoutFactor = 1;
+
       if (askedAt && 're' in frame && frame.re === 0) {
         measure(network, now - askedAt);
-        askedAt = streak = 0;
+        askedAt = 0;
+        streak = 0;
         isDecisive = isOutdated;
         isOutdated = false;
         stopVerdict();
       }
+
       if (phase === 'suspect') owner._suspect(false);
       if (isDecisive) {
         // The frame may come from a buffer that was filled before the connection was lost.

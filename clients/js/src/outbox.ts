@@ -61,11 +61,13 @@ export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Buc
   /** Sends a message, unless it has to wait for a connection, an answer or the rate. */
   const trySend = (message: Message): boolean => {
     if (!link || unanswered >= (message._isVolatile ? UNANSWERED_VOLATILE_MAX : UNANSWERED_MAX)) return false;
+
     const waitMs = Math.max(link._pacer._waitMs(), bucket?._waitMs(PUBLISH_BURST_S) ?? 0);
     if (waitMs) {
       if (!message._isVolatile) stopWait = after(waitMs, flush);
       return false;
     }
+
     const answer = link._request(message._frame, timeoutMs);
     bucket?._count();
     unanswered += 1;
@@ -78,6 +80,7 @@ export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Buc
     let isBlocked = false;
     isDue = false;
     stopWait();
+
     for (const message of queue) {
       message._isEarly = false;
       if (!isBlocked && trySend(message)) continue;
@@ -93,6 +96,7 @@ export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Buc
   const enqueue = (frame: object, isVolatile?: boolean): Promise<OkFrame | undefined> =>
     new Promise((resolve) => {
       check?.(frame);
+
       const message: Message = {
         _frame: frame,
         _isVolatile: isVolatile,
@@ -106,6 +110,7 @@ export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Buc
       const stop = after(timeoutMs, () => {
         refuse(message, new SwitchboardError('timeout', link ? 'not sent in time' : 'not connected', true));
       });
+
       if (queue.size < OUTBOX_MAX) queue.add(message);
       else refuse(message, new SwitchboardError('overloaded', 'too many messages wait in the client', true));
       flushSoon();
@@ -125,7 +130,9 @@ export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Buc
     },
     _stop() {
       stopWait();
-      for (const message of queue) if (!message._isEarly) refuse(message);
+      for (const message of queue) {
+        if (!message._isEarly) refuse(message);
+      }
     },
   };
 }

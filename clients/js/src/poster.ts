@@ -35,6 +35,7 @@ export function createPoster(
     const stop = after(ANSWER_MS * (1 + (close ? 0 : failures)), () => {
       abort.abort();
     });
+
     const body = `{"frames":[${frames.join()}],${JSON.stringify({ secret, first, close }).slice(1)}`;
     try {
       const response = await request(address, { method: 'POST', body, credentials: 'include', signal: abort.signal, keepalive: !!close });
@@ -48,8 +49,13 @@ export function createPoster(
   };
 
   const batch = (): string[] => {
+    const frames: string[] = [];
     let bytes = 0;
-    return queue.slice(0, POST_FRAMES).filter((text) => (bytes += bytesOf(text)) <= bytesMax);
+    for (const text of queue.slice(0, POST_FRAMES)) {
+      bytes += bytesOf(text);
+      if (bytes <= bytesMax) frames.push(text);
+    }
+    return frames;
   };
 
   /** Repeats without a limit: the heartbeat ends a connection whose frames do not arrive. */
@@ -57,6 +63,7 @@ export function createPoster(
     const frames = batch();
     isBusy = frames.length > 0;
     if (!isBusy) return;
+
     void post(frames).then((status) => {
       if (isOver) return;
       if (status === 200) {
@@ -64,7 +71,8 @@ export function createPoster(
         failures = 0;
         flush();
       } else if (!status || status === 408 || status === 429 || status >= 500) {
-        stopPause = after(Math.min(POST_PAUSE_MS * 2 ** failures++, RETRY_MS) * Math.random(), flush);
+        stopPause = after(Math.min(POST_PAUSE_MS * 2 ** failures, RETRY_MS) * Math.random(), flush);
+        failures += 1;
       } else {
         refused(status);
       }

@@ -65,12 +65,16 @@ export function createPresence(graceMs: number, owner: PresenceOwner): Presence 
       const known = members.get(member.user) ?? member;
       return known !== member && differ(known, member);
     });
+
     for (const [user, member] of present) {
       members.set(user, member);
       absent.get(user)?.();
       absent.delete(user);
     }
-    for (const [user, member] of members) if (!present.has(user) && !absent.has(user)) leaveLater(member);
+    for (const [user, member] of members) {
+      if (!present.has(user) && !absent.has(user)) leaveLater(member);
+    }
+
     return joins.length || updates.length ? { joins, leaves: [], updates } : undefined;
   };
 
@@ -92,11 +96,13 @@ export function createPresence(graceMs: number, owner: PresenceOwner): Presence 
         leaves = Object.fromEntries([...connections].filter(([id]) => !state[id]));
       }
       markReplaced(joins, leaves);
+
       // A changed connection moves to the end, because a member shows the user's last connection.
       for (const id in { ...leaves, ...joins }) connections.delete(id);
       for (const [id, entry] of Object.entries(joins)) connections.set(id, toMember(entry));
       const change = count ? clear() : updateMembers();
       presence._count = count ?? connections.size;
+
       owner._emit('presence', { joins, leaves, count: presence._count });
       if (change) owner._emit('members', change);
     },

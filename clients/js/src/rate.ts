@@ -15,6 +15,7 @@ export interface Bucket {
 export function createBucket(rate: number): Bucket {
   let level = 0;
   let drainedAt = Date.now();
+
   const perMs = (): number => (bucket._rate * RATE_SHARE) / 1000;
   const drain = (): void => {
     const now = Date.now();
@@ -22,6 +23,7 @@ export function createBucket(rate: number): Bucket {
     level = Math.max(0, level - Math.max(0, now - drainedAt) * perMs());
     drainedAt = now;
   };
+
   const bucket: Bucket = {
     _rate: rate,
     _waitMs(burstS) {
@@ -59,14 +61,16 @@ export function createPacer(send: (text: string) => boolean): Pacer {
 
   const flush = (): void => {
     stopWait();
-    for (let text; (text = waiting[0]); waiting.shift()) {
+    for (let text = waiting[0]; text; text = waiting[0]) {
       const waitMs = bucket._waitMs(PROTOCOL_BURST_S);
       // A full queue overflows to the gateway, which decides whether the connection stays.
       if (waitMs && waiting.length <= FRAMES_WAITING_MAX) {
         stopWait = after(waitMs, flush);
         return;
       }
+
       write(text);
+      waiting.shift();
     }
   };
 
@@ -75,6 +79,7 @@ export function createPacer(send: (text: string) => boolean): Pacer {
     _send(text, isUrgent) {
       if (isOver) return false;
       if (isUrgent || !(waiting.length || bucket._waitMs(PROTOCOL_BURST_S))) return write(text);
+
       waiting.push(text);
       flush();
       return true;

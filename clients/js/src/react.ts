@@ -38,6 +38,7 @@ export function SwitchboardProvider({ client, children }: ProviderProps): ReactE
       if (!left) client.disconnect();
     };
   }, [client]);
+
   return createElement(Context.Provider, { value: client }, children);
 }
 
@@ -64,6 +65,7 @@ export function useClientEvent<Name extends keyof ClientEvents>(
 ): void {
   const client = useClient();
   const latest = useLatest(listener);
+
   useEffect(() => {
     const call = (value: ClientEvents[Name]): unknown => latest.current(value);
     client.on(event, call);
@@ -74,7 +76,8 @@ export function useClientEvent<Name extends keyof ClientEvents>(
 /** Passes a push to the listener for its event name. Any client may have chosen that name. */
 function dispatch(listeners: PushListeners | undefined, push: Push): unknown {
   const { event } = push;
-  return listeners && event !== undefined && Object.hasOwn(listeners, event) && listeners[event]?.(push.data, push);
+  if (!listeners || event === undefined || !Object.hasOwn(listeners, event)) return undefined;
+  return listeners[event]?.(push.data, push);
 }
 
 /** Calls the listener for the event name of each push, to the user or to any topic. */
@@ -88,6 +91,7 @@ export function useStatus(status: unknown): void {
   const latest = useLatest(status);
   // An object that is new at each render changes nothing.
   const text = JSON.stringify(status ?? null);
+
   useEffect(() => {
     client.setStatus(latest.current);
     return () => {
@@ -106,6 +110,7 @@ function follow(client: Switchboard, ids: UserId[]): () => void {
   followers.set(client, counts);
   for (const user of users) counts.set(user, (counts.get(user) ?? 0) + 1);
   client.follow(users);
+
   const release = (): void => {
     for (const user of users) counts.set(user, (counts.get(user) ?? 1) - 1);
     const unused = users.filter((user) => !counts.get(user));
@@ -125,6 +130,7 @@ export function useFollow<User extends UserId = string>(users: readonly User[]):
   // The lists are compared as text, so that an array that is new at each render changes nothing.
   const wanted = JSON.stringify(users);
   useEffect(() => follow(client, JSON.parse(wanted) as UserId[]), [client, wanted]);
+
   const read = (): string => JSON.stringify(users.filter((user) => client.isOnline(user)));
   const online = useClientValue(USERS, read, '[]');
   return useMemo(() => new Set(JSON.parse(online) as Widened<User>[]), [online]);
@@ -222,16 +228,20 @@ function useHandle(client: Switchboard, topic: string | null | undefined, option
   const { presence, token } = options;
   const isReader = readsPushes(options);
   const hasGetToken = !!options.getToken;
+
   useEffect(() => {
     if (reached.current?.client !== client || reached.current.topic !== topic) reached.current = undefined;
     if (!topic) return undefined;
+
     const getToken = hasGetToken ? () => latest.current.getToken?.(topic) ?? null : undefined;
     const { since, last, remember } = latest.current;
     const start = { since: reached.current?.position ?? since, last, remember };
     const handle = client.subscribe(topic, { presence, token, getToken, ...start });
     held.current = handle;
+
     handle.on('synced', (event) => latest.current.onSynced?.(event));
     handle.on('gap', (event) => latest.current.onGap?.(event));
+
     let { error, members } = IDLE;
     const update = (): void => {
       show({ client, topic, status: { state: handle.state, error, members } });
@@ -256,25 +266,30 @@ function useHandle(client: Switchboard, topic: string | null | undefined, option
       update();
     });
     client.on('connecting', update).on('disconnected', update);
+
     return () => {
       client.off('connecting', update).off('disconnected', update);
       handle.off('unsubscribed').release();
       show(undefined);
     };
   }, [client, topic, presence, token, hasGetToken, latest]);
+
   // Only a reader listens to pushes, because a listener keeps others from asking for earlier ones.
   useEffect(() => {
     const handle = held.current;
     if (!isReader) reached.current = undefined;
     if (!topic || !handle || !isReader) return undefined;
+
     const reach = ({ position }: { position?: string | undefined }): void => {
       if (position) reached.current = { client, topic, position };
     };
     const onPush = (push: Push): unknown => latest.current.onPush?.(push);
     const onEvent = (push: Push): unknown => dispatch(latest.current.events, push);
+
     handle.on('push', reach).on('push', onPush).on('push', onEvent).on('synced', reach).on('gap', reach);
     return () => void handle.off('push').off('synced', reach).off('gap', reach);
   }, [client, topic, presence, token, hasGetToken, latest, isReader]);
+
   if (!topic) return IDLE;
   // The render before the effect must not show the status of the former topic.
   return shown?.client === client && shown.topic === topic ? shown.status : PENDING;

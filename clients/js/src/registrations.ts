@@ -3,7 +3,7 @@
 import { type SwitchboardError, toError } from './errors.js';
 import { RETRY_MS } from './limits.js';
 import type { Link } from './link.js';
-import type { Streams } from './streams.js';
+import type { StoredStreams } from './streams.js';
 import { after, nothing, soon } from './timers.js';
 
 /** Topic or user that the application wants. */
@@ -42,10 +42,11 @@ export function createRegistrations<Item extends Registration>(
   field: 'topics' | 'users',
   renew: Renewal,
   settled: (item: Item, error?: SwitchboardError) => void,
-  streams?: Streams,
+  streams?: StoredStreams,
 ): Registrations<Item> {
   type Batch = [string, Item][];
-  type Asked = NonNullable<Registration['_asked']>;
+  type RequestId = NonNullable<Registration['_asked']>;
+
   const items = new Map<string, Item>();
   const held = new Set<string>();
   let current: Link | undefined;
@@ -54,7 +55,7 @@ export function createRegistrations<Item extends Registration>(
   const isLeaving = (name: string): boolean => held.has(name) && !items.has(name);
 
   /** Returns the items that still wait for this request. The next connection asks again. */
-  const pending = (asked: Asked, batch: Batch): Batch =>
+  const pending = (asked: RequestId, batch: Batch): Batch =>
     batch.filter(([name, item]) => asked._link === current && items.get(name) === item && item._asked === asked);
 
   const update = (): void => {
@@ -70,40 +71,48 @@ export function createRegistrations<Item extends Registration>(
     const leaving = [...held].filter(isLeaving);
     if (leaving.length) {
       link._request({ type: `un${verb}`, [field]: leaving }, timeoutMs).then(() => {
-        for (const name of leaving) if (isLeaving(name)) held.delete(name);
+        for (const name of leaving) {
+          if (isLeaving(name)) held.delete(name);
+        }
       }, nothing);
     }
+
     const asked = { _link: link };
     // An item with a token has a request of its own, and a request has one `last`.
     const batches = new Map<unknown, Batch>();
     for (const [name, item] of items) {
       if (item._asked?._link === link) continue;
+
       const kind = item._authorize ? item : [item._hasPresence, streams?._last(name)].join();
       item._asked = asked;
       held.add(name);
       batches.set(kind, [...(batches.get(kind) ?? []), [name, item]]);
     }
+
     for (const batch of batches.values()) void add(asked, batch);
   };
 
   /** Sends one request, and returns its error. With `isRefused`, a new token comes first. */
-  const request = async (asked: Asked, batch: Batch, isRefused: boolean): Promise<SwitchboardError | undefined> => {
+  const request = async (asked: RequestId, batch: Batch, isRefused: boolean): Promise<SwitchboardError | undefined> => {
     const { _authorize: authorize, _hasPresence: presence } = batch[0]?.[1] ?? ({} as Registration);
     try {
       if (isRefused && !authorize) await renew?.();
       const token = authorize && (await authorize(isRefused));
+
       const names = pending(asked, batch).map(([name]) => name);
-      const [start, confirmed] = streams?._ask(names, items) ?? [];
-      if (names.length) await asked._link._request({ type: verb, [field]: names, presence, token, ...start }, timeoutMs, confirmed);
+      const start = streams?._ask(names, items);
+      const frame = { type: verb, [field]: names, presence, token, ...start?._fields };
+      if (names.length) await asked._link._request(frame, timeoutMs, start?._confirmed);
       return undefined;
     } catch (thrown) {
       return toError(thrown, 'error');
     }
   };
 
-  const add = async (asked: Asked, batch: Batch, isRenewed = false): Promise<void> => {
+  const add = async (asked: RequestId, batch: Batch, isRenewed = false): Promise<void> => {
     const hasToken = batch[0]?.[1]._authorize;
     let error = await request(asked, batch, false);
+
     const isRefused = error?.code === 'forbidden' || error?.code === 'unauthorized';
     if (isRefused && !isRenewed && (hasToken ?? renew) && pending(asked, batch).length) {
       for (const [, item] of batch) item._hasGap = true;
@@ -111,13 +120,17 @@ export function createRegistrations<Item extends Registration>(
       // After a final failure, the first refusal names the cause.
       if (!second || second.temporary) error = second;
     }
+
     if (error && !error.temporary && batch.length > 1) {
       // A gateway accepts all names of a request or none. Halves find the wrong ones.
       await add(asked, batch.splice(batch.length >> 1), isRenewed || isRefused);
       await add(asked, batch, isRenewed || isRefused);
       return;
     }
-    for (const entry of batch) if (pending(asked, [entry]).length) settle(entry, error);
+
+    for (const entry of batch) {
+      if (pending(asked, [entry]).length) settle(entry, error);
+    }
   };
 
   const settle = ([name, item]: [string, Item], error?: SwitchboardError): void => {

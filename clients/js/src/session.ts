@@ -1,10 +1,10 @@
 /** Position of one user in the pushes, across connections and loads of a page. */
 
-import type { PushStream } from './acks.js';
+import type { PushSequence } from './acks.js';
 import { IDS_MAX } from './limits.js';
 import type { Link } from './link.js';
 import type { PushFrame, WelcomeFrame } from './protocol.js';
-import type { Saved, SavedTopic, Store } from './storage.js';
+import type { ResumeState, SavedTopic, Store } from './storage.js';
 import type { Continuity } from './types.js';
 
 /** Relation of a new connection to the earlier ones. */
@@ -19,7 +19,7 @@ export interface Session {
   /** Returns the field `resume` for a connection of this subject. */
   _position(subject: unknown, topics: string[]): { token: string; seq: number } | undefined;
   /** Returns the state of the page before the reload, if the last `_position` has used it. */
-  _inherited(): Saved | undefined;
+  _inherited(): ResumeState | undefined;
   _welcomed(link: Link, frame: WelcomeFrame): Arrival;
   /**
    * Returns whether a push is new. Two connections may deliver the same push with the same number,
@@ -28,7 +28,7 @@ export interface Session {
    */
   _isNew(link: Link, frame: PushFrame): boolean;
   /** Saves the position for the next page. */
-  _save(topics: SavedTopic[], positions: Saved['positions']): void;
+  _save(topics: SavedTopic[], positions: ResumeState['positions']): void;
 }
 
 /** Last connection. */
@@ -36,13 +36,14 @@ interface Position {
   _user: string;
   _subject: unknown;
   _token: string | null | undefined;
-  _pushes: PushStream;
+  _pushes: PushSequence;
 }
 
 /** Adds an ID to a set of limited size. Returns whether it is new. */
 function addNew(ids: Set<string>, id: string): boolean {
   if (ids.has(id)) return false;
   ids.add(id);
+
   const [oldest = ''] = ids;
   if (ids.size > IDS_MAX) ids.delete(oldest);
   return true;
@@ -52,7 +53,7 @@ function addNew(ids: Set<string>, id: string): boolean {
 export function createSession(store: Store | undefined, mayRestore?: boolean): Session {
   let last: Position | undefined;
   /** State of the page before the reload, until the first `welcome`. */
-  let saved: Saved | undefined;
+  let saved: ResumeState | undefined;
   /** Subject of the current connection attempt. */
   let claimed: unknown;
   /** IDs of the last pushes. */
@@ -69,6 +70,7 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
     _position(subject, topics) {
       claimed = subject;
       if (last) return last._token && last._subject === subject ? { token: last._token, seq: last._pushes._seq } : undefined;
+
       if (mayRestore) saved ??= store?._take(subject, topics);
       return saved && saved.subject === subject ? { token: saved.token, seq: saved.seq } : undefined;
     },
@@ -79,11 +81,13 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
       const isWhole = frame.resumed && !frame.missed && !isOtherUser && restored !== null;
       // A new page has none of the state that earlier pushes have built, so it does not "resume".
       const continuity = { resumed: isWhole && !!last, missed: !isWhole && (!!last || restored !== undefined) };
+
       if (isOtherUser) ids.clear();
       if (restored && saved) ids = new Set(saved.ids);
       if (frame.resumed && last) link._pushes = last._pushes;
       else if (frame.resumed && saved) link._pushes._seq = saved.seq;
       link._pushes._link = link;
+
       last = { _user: frame.user, _subject: claimed, _token: frame.resume, _pushes: link._pushes };
       saved = undefined;
       // A page that returns from the back/forward cache has left a state.
@@ -92,6 +96,7 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
     },
     _isNew({ _pushes: pushes }, { seq, id, position, volatile }) {
       if (volatile) return addNew(volatileIds, id);
+
       const isNext = seq > pushes._seq;
       if (isNext) pushes._seq = seq;
       return !!position || (isNext && addNew(ids, id));

@@ -3,7 +3,7 @@
  * `fetch`, because `EventSource` hides the status of a refusal and reconnects by itself.
  */
 
-import { broken, type Channel, type ChannelOwner, type Ending, readRefusal } from './channel.js';
+import { broken, type Channel, type ChannelOwner, type CloseInfo, readRefusal } from './channel.js';
 import { ANSWER_MS } from './limits.js';
 import { createPoster, type Poster } from './poster.js';
 import type { Frame } from './protocol.js';
@@ -31,7 +31,7 @@ export function openEventStream(request: typeof fetch, url: string, owner: Chann
     abort.abort();
   };
 
-  const end = (ending: Ending): void => {
+  const end = (ending: CloseInfo): void => {
     if (isOver) return;
     drop();
     owner._ended(ending);
@@ -48,20 +48,26 @@ export function openEventStream(request: typeof fetch, url: string, owner: Chann
   const receive = (text: string): void => {
     if (isOver) return;
     const frame = JSON.parse(text) as Frame | Control;
+
     // A POST request may have a lower limit than a WebSocket, and a larger frame would block it.
-    if ('frame_bytes_max' in frame) bytesMax = frame.frame_bytes_max = Math.min(bytesMax, frame.frame_bytes_max);
+    if ('frame_bytes_max' in frame) {
+      bytesMax = Math.min(bytesMax, frame.frame_bytes_max);
+      frame.frame_bytes_max = bytesMax;
+    }
+
     if (frame.type === 'opened') poster = createPoster(request, address, frame.secret, bytesMax, refused);
     else if (frame.type === 'probe') poster?._showLife();
     else if (frame.type === 'closed') end({ code: frame.code, reason: frame.reason });
     else owner._received(frame);
   };
 
-  const read = async (): Promise<Ending> => {
+  const read = async (): Promise<CloseInfo> => {
     // A WebSocket has cookies, too. With a cache, a browser holds back a second request for a URL.
     const options = { signal: abort.signal, credentials: 'include', cache: 'no-store', headers: { accept: 'text/event-stream' } } as const;
     const response = await request(`${address}?${query && `${query}&`}post=true&ids=false`, options);
     const { status, headers, body } = response;
     if (status !== 200 || !body) return readRefusal(status, headers.get('retry-after'), () => response.text());
+
     await readEvents(body, receive);
     return broken('connection lost');
   };
@@ -88,12 +94,16 @@ export function openEventStream(request: typeof fetch, url: string, owner: Chann
 
 /** Passes on the data of each event. A gateway ends lines with LF. */
 async function readEvents(body: ReadableStream<Uint8Array>, receive: (data: string) => void): Promise<void> {
-  const [reader, decoder] = [body.getReader(), new TextDecoder()];
-  let [rest, data] = ['', ''];
-  for (let chunk; !(chunk = await reader.read()).done; ) {
+  const reader = body.getReader();
+  const decoder = new TextDecoder();
+  let rest = '';
+  let data = '';
+
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     const lines = decoder.decode(chunk.value, { stream: true }).split('\n');
     lines[0] = rest + (lines[0] ?? '');
     rest = lines.pop() ?? '';
+
     for (const line of lines) {
       if (line.startsWith('data:')) data += `${line.slice(5)}\n`;
       if (line || !data) continue;

@@ -37,6 +37,7 @@ export function createStatus(timeoutMs: number, failed: (error: SwitchboardError
 
   const pause = (asked: Link, pauseMs: number, error?: SwitchboardError): void => {
     if (asked !== link) return;
+
     stopPause = after(pauseMs, () => {
       isBusy = false;
       flush();
@@ -48,6 +49,7 @@ export function createStatus(timeoutMs: number, failed: (error: SwitchboardError
   const flush = (): void => {
     const asked = link;
     if (!asked || isBusy || wanted === sent) return;
+
     isBusy = true;
     sent = wanted;
     asked._request({ type: 'status', data: JSON.parse(wanted) as unknown }, timeoutMs).then(
@@ -68,14 +70,18 @@ export function createStatus(timeoutMs: number, failed: (error: SwitchboardError
         });
         return;
       }
+
       isSetOffline = !link;
       soon(flush);
     },
     _use(next, isOtherUser) {
       if (isOtherUser && !isSetOffline) wanted = NONE;
       if (next) isSetOffline = false;
+
       stopPause();
-      [link, sent, isBusy] = [next, NONE, false];
+      link = next;
+      sent = NONE;
+      isBusy = false;
       flush();
     },
   };

@@ -11,7 +11,7 @@ import type { Options, UserId } from './types.js';
 export type SavedTopic = [name: string, hasGap: boolean, backlog: StreamFrame[]];
 
 /** State of one client. Another version of the library may read it, so no name is mangled. */
-export interface Saved {
+export interface ResumeState {
   /** User as the gateway named it. */
   user: string;
   /** User as the options or the token name it. */
@@ -24,7 +24,7 @@ export interface Saved {
   positions?: [name: string, position: string][] | undefined;
 }
 
-interface Entry extends Saved {
+interface Entry extends ResumeState {
   page: number;
   client: number;
 }
@@ -36,15 +36,16 @@ export interface Store {
    */
   _isReload: boolean;
   /** Removes and returns the state of this subject that shares most of these topics. */
-  _take(subject: unknown, topics: string[]): Saved | undefined;
+  _take(subject: unknown, topics: string[]): ResumeState | undefined;
   /** Replaces or removes the state of this client, and keeps that of other clients of the page. */
-  _put(saved?: Saved): void;
+  _put(saved?: ResumeState): void;
   _clear(): void;
 }
 
 export function createStore(urls: readonly string[], { storage, device }: Options<UserId>): Store | undefined {
   const scope = globalThis as Partial<typeof globalThis>;
   if (storage === null || !(storage ?? scope.document)) return undefined;
+
   const key = `switchboard.1 ${JSON.stringify([[...urls].sort(), device])}`;
   const timing = scope.performance as Partial<Performance> | undefined;
   const [navigation] = (timing?.getEntriesByType?.('navigation') ?? []) as PerformanceNavigationTiming[];
@@ -59,6 +60,7 @@ export function createStore(urls: readonly string[], { storage, device }: Option
       const text = place.getItem(key);
       // An older state must not outlive a failure.
       if (text) place.removeItem(key);
+
       const entries = edit(JSON.parse(text ?? '[]') as Entry[]);
       if (entries.length) place.setItem(key, JSON.stringify(entries));
       return true;

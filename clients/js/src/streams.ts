@@ -11,13 +11,13 @@ import { POSITIONS_BYTES_MAX, STREAMS_MAX } from './limits.js';
 import type { Link } from './link.js';
 import type { PositionStore } from './positions.js';
 import type { GapFrame, StreamFrame } from './protocol.js';
-import type { Saved } from './storage.js';
+import type { ResumeState } from './storage.js';
 import type { StartOptions } from './types.js';
 
 /** Name of the inbox. No topic is empty. */
 const INBOX = '';
 
-interface Stream {
+interface StoredStream {
   /** Position after the last frame that the listeners have had. */
   _position?: string | undefined;
   /** Start that the application has asked for, until the first frame after it. */
@@ -31,31 +31,35 @@ interface Stream {
   _pause?: object | undefined;
 }
 
-export interface Streams {
+/** Start of the stored messages in a `subscribe` frame. */
+interface StartRequest {
+  _fields: object;
+  /** Function to call at the `ok` of the frame. */
+  _confirmed: () => void;
+}
+
+export interface StoredStreams {
   /** Applies the options of a subscription. Returns whether its stream starts anew. */
   _open(name: string, options: StartOptions, isInUse: boolean): boolean;
   _forget(name: string): void;
   /** Leaves the remembered position where it is, because no handle reads the stream any more. */
   _stopRemembering(name: string): void;
   /** Forgets the positions of the page before the reload that this page has no use for. */
-  _disinherit(isWanted: (name: string) => boolean): void;
+  _dropInherited(isWanted: (name: string) => boolean): void;
   /** Whether a topic needs a `subscribe` frame with `since` or `last`. */
   _hasStart(name: string): boolean;
   _last(name: string): number | undefined;
-  /**
-   * Returns fields of a `subscribe` frame, and the function to call at its `ok`. `topics` tell
-   * which subscriptions a gateway has confirmed before.
-   */
-  _ask(names: string[], topics?: ReadonlyMap<string, { _isConfirmed?: boolean }>): [fields: object, confirmed: () => void];
+  /** `topics` tell which subscriptions a gateway has confirmed before. */
+  _ask(names: string[], topics?: ReadonlyMap<string, { _isConfirmed?: boolean }>): StartRequest;
   /** Returns fields of the `connect` frame. The user is a guess until `welcome`. */
-  _greeting(subject: unknown, saved: Saved | undefined, isResuming: boolean): object;
+  _greeting(subject: unknown, saved: ResumeState | undefined, isResuming: boolean): object;
   /** Returns `false` if the greeting had positions of another user, or lacked those of this one. */
   _welcomed(link: Link, user: string): boolean;
   /** Returns whether a frame continues its stream. */
   _accepts(link: Link, frame: StreamFrame): boolean;
   /** Calls `deliver`, and then moves the position. */
   _pass(frame: StreamFrame, deliver: () => void): void;
-  _saved(): NonNullable<Saved['positions']>;
+  _saved(): NonNullable<ResumeState['positions']>;
   /** Forgets the user. */
   _reset(): void;
 }
@@ -66,9 +70,14 @@ export function asksForStart({ since, last, remember }: StartOptions): boolean {
 }
 
 /** `lost` gets the gap of a topic that could not be rewound. */
-export function createStreams(inbox: StartOptions, store: PositionStore, timeoutMs: number, lost: (gap: GapFrame) => void): Streams {
+export function createStoredStreams(
+  inbox: StartOptions,
+  store: PositionStore,
+  timeoutMs: number,
+  lost: (gap: GapFrame) => void,
+): StoredStreams {
   /** The streams that have flowed last are at the end. */
-  const all = new Map<string, Stream>();
+  const all = new Map<string, StoredStream>();
   let source: Link | undefined;
   /** User as the gateway names it, and as the options or the token do. */
   let user: unknown;
@@ -79,13 +88,15 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
   /** Positions in the last `connect` frame. */
   let greeted = '';
 
-  const touch = (name: string): Stream => {
+  const touch = (name: string): StoredStream => {
     const stream = all.get(name) ?? {};
     all.delete(name);
+
     for (const [idle, { _isFlowing: isFlowing, _start: start }] of all) {
       if (all.size < STREAMS_MAX) break;
       if (idle && !isFlowing && !start) all.delete(idle);
     }
+
     all.set(name, stream);
     return stream;
   };
@@ -99,9 +110,14 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
 
   const fields = (): object => {
     let bytes = 0;
-    const positions = streams._saved().reverse();
-    // A topic that does not fit is rewound after `welcome`.
-    const topics = positions.filter((entry) => entry[0] && (bytes += bytesOf(JSON.stringify(entry))) < POSITIONS_BYTES_MAX);
+    const topics: [name: string, position: string][] = [];
+    for (const entry of streams._saved().reverse()) {
+      if (entry[0] === INBOX) continue;
+      bytes += bytesOf(JSON.stringify(entry));
+      // A topic that does not fit is rewound after `welcome`.
+      if (bytes < POSITIONS_BYTES_MAX) topics.push(entry);
+    }
+
     const named = topics.length ? Object.fromEntries(topics) : undefined;
     return { recover: true, inbox_since: since(INBOX), inbox_last: streams._last(INBOX), since: named };
   };
@@ -113,14 +129,16 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       const again = last !== undefined || remember ? { last, remember } : undefined;
       all.set(name, { _start: isKnown ? again : start, _isRemembered: remember });
     }
+
     user = next;
     returning = undefined;
   };
 
   /** Asks for the messages before a start from now, as that of a subscription by a service. */
-  const rewind = (link: Link, stream: Stream, { topic = INBOX }: StreamFrame): void => {
-    const [start, confirmed] = streams._ask([topic]);
+  const rewind = (link: Link, stream: StoredStream, { topic = INBOX }: StreamFrame): void => {
+    const { _fields: start, _confirmed: confirmed } = streams._ask([topic]);
     const { _pause: pause } = stream;
+
     link._request({ type: 'subscribe', topics: [topic], ...start }, timeoutMs, confirmed).catch((error: unknown) => {
       if (link !== source || all.get(topic)?._pause !== pause || (error as { code: string }).code === 'connection_lost') return;
       confirmed();
@@ -128,13 +146,15 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
     });
   };
 
-  const streams: Streams = {
+  const streams: StoredStreams = {
     _open(name, options, isInUse) {
       if (!asksForStart(options)) return false;
+
       const { since: position, last, remember } = options;
       const stream = touch(name);
       if (remember) stream._isRemembered = true;
       if (isInUse) return false;
+
       stream._start = { since: position, last, remember };
       stream._pause = {};
       stream._isFlowing = false;
@@ -147,8 +167,10 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       const stream = name ? all.get(name) : undefined;
       if (stream) stream._isRemembered = false;
     },
-    _disinherit(isWanted) {
-      for (const [name, stream] of all) if (stream._isInherited && !stream._isFlowing && !isWanted(name)) streams._forget(name);
+    _dropInherited(isWanted) {
+      for (const [name, stream] of all) {
+        if (stream._isInherited && !stream._isFlowing && !isWanted(name)) streams._forget(name);
+      }
     },
     _hasStart: (name) => !!name && !!(all.get(name)?._start ?? all.get(name)?._position),
     _last: (name) => all.get(name)?._start?.last,
@@ -156,27 +178,36 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       const pause = {};
       const asked = names.filter((name) => streams._hasStart(name) && !all.get(name)?._isFlowing);
       const positions = asked.map((name) => [name, since(name)] as const).filter(([, position]) => position !== undefined);
+
       const paused = asked.map(touch);
       for (const stream of paused) stream._pause = pause;
       const confirmed = (): void => {
         for (const stream of paused) {
           if (stream._pause !== pause) continue;
-          [stream._pause, stream._isFlowing] = [undefined, true];
+          stream._pause = undefined;
+          stream._isFlowing = true;
           if (stream._start) stream._start._isConfirmed = true;
         }
       };
+
       // A stream that has begun before and has got no position since then needs a gap.
       const needsGap = (name: string): unknown => !since(name) && (all.get(name)?._start ?? topics?.get(name))?._isConfirmed;
       const last = asked[0] ? streams._last(asked[0]) : undefined;
-      return [{ since: positions.length ? Object.fromEntries(positions) : undefined, last, returning: names.some(needsGap) }, confirmed];
+      const named = positions.length ? Object.fromEntries(positions) : undefined;
+      return { _fields: { since: named, last, returning: names.some(needsGap) }, _confirmed: confirmed };
     },
     _greeting(claimed, saved, isResuming) {
       if (!isKnown) {
         changeUser(saved?.user ?? claimed);
-        for (const [name, position] of saved?.positions ?? []) Object.assign(touch(name), { _position: position, _isInherited: true });
+        for (const [name, position] of saved?.positions ?? []) {
+          const stream = touch(name);
+          stream._position = position;
+          stream._isInherited = true;
+        }
       } else if (claimed !== subject) {
         changeUser(claimed);
       }
+
       subject = claimed;
       source = undefined;
       const greeting = fields();
@@ -188,14 +219,23 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       const isGuessed = user === welcomed;
       if (!isGuessed) changeUser(welcomed);
       isKnown = true;
-      for (const [name, stream] of all) [stream._isFlowing, stream._pause] = [false, name ? stream._start : undefined];
-      if (isGuessed || JSON.stringify(fields()) === greeted) [source, returning] = [link, true];
+
+      for (const [name, stream] of all) {
+        stream._isFlowing = false;
+        stream._pause = name ? stream._start : undefined;
+      }
+
+      if (isGuessed || JSON.stringify(fields()) === greeted) {
+        source = link;
+        returning = true;
+      }
       return !!source;
     },
     _accepts(link, frame) {
       const { topic = INBOX } = frame;
       if (link !== source || all.get(topic)?._pause) return false;
       if (all.get(topic)?._isFlowing) return true;
+
       const stream = touch(topic);
       const isFromNow = frame.type === 'synced' ? !frame.recovered : frame.type === 'gap' && frame.reason === 'no_position';
       if (topic && isFromNow && stream._position && stream._position !== frame.position) rewind(link, stream, frame);
@@ -204,8 +244,10 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
     },
     _pass({ topic = INBOX, position }, deliver) {
       const stream = all.get(topic) ?? touch(topic);
-      const [{ _start: start }, reader] = [stream, user];
+      const { _start: start } = stream;
+      const reader = user;
       deliver();
+
       // A listener may have left the topic, started it anew, or logged out.
       if (stream._isRemembered) store._write(reader, topic, position);
       if (stream._start !== start) return;
@@ -222,6 +264,7 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       isKnown = false;
     },
   };
+
   streams._open(INBOX, inbox, false);
   return streams;
 }

@@ -47,6 +47,7 @@ export class Subscription<Events = Untyped, Status = Untyped, Meta = Untyped> ex
     this._shared = shared;
     this._hasStart = hasStart;
     this._round = shared._round;
+
     soon(() => {
       this._isFresh = false;
     });
@@ -82,6 +83,7 @@ export class Subscription<Events = Untyped, Status = Untyped, Meta = Untyped> ex
   /** Ends only this handle. The client leaves the topic with its last one. */
   release(): void {
     if (this.state === 'unsubscribed') return;
+
     this._round = -1;
     this._shared._release(this);
     this._emit('unsubscribed', { reason: 'unsubscribe called' });
@@ -92,6 +94,7 @@ export class Subscription<Events = Untyped, Status = Untyped, Meta = Untyped> ex
     const handles = [...this._shared._listening] as Subscription<Events, Status, Meta>[];
     const has = (handle: Subscription<Events, Status, Meta>) => listener && handle._listenersOf(event).includes(listener);
     const other = has(this) || this._isReleased ? undefined : handles.find(has);
+
     other?.off(event, listener);
     return super.off(event, listener);
   }

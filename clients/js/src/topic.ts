@@ -8,11 +8,19 @@ import type { StreamFrame } from './protocol.js';
 import type { Registration } from './registrations.js';
 import { asksForStart } from './streams.js';
 import { Subscription } from './subscription.js';
-import { soon } from './timers.js';
+import { nothing, soon } from './timers.js';
 import type { SendOptions, SubscribeOptions, SubscriptionEvents, SubscriptionState } from './types.js';
 
 /** Push or news of a stream on its way to the listeners. */
-export type Delivery = [frame: StreamFrame, acknowledge: Acknowledge];
+export interface Delivery {
+  _frame: StreamFrame;
+  _acknowledge: Acknowledge;
+}
+
+/** Returns the delivery of a frame that needs no acknowledgement. */
+export function withoutAck(frame: StreamFrame): Delivery {
+  return { _frame: frame, _acknowledge: nothing };
+}
 
 export type Publish = (event: string, data: unknown, options?: SendOptions) => Promise<boolean>;
 
@@ -63,10 +71,12 @@ export class Topic implements Registration {
   _open(options: SubscribeOptions, timeoutMs: number): Subscription {
     const { presence, getToken } = options;
     let token = unquote(options.token);
+
     if (presence && !this._hasPresence) {
       this._hasPresence = true;
       this._asked = undefined;
     }
+
     if (token ?? getToken) {
       if (!this._authorize && this._state !== 'subscribed') this._asked = undefined;
       this._authorize = async (isRefused) => {
@@ -75,6 +85,7 @@ export class Topic implements Registration {
         return isRefused && !getToken ? undefined : token;
       };
     }
+
     const handle = new Subscription(this, asksForStart(options));
     if (handle._hasStart) this._starters += 1;
     this._handles += 1;
@@ -92,10 +103,13 @@ export class Topic implements Registration {
   _releaseAll(): void {
     const listening = [...this._listening];
     const called = new Set();
+
     this._listening.clear();
-    this._handles = this._starters = 0;
+    this._handles = 0;
+    this._starters = 0;
     this._round += 1;
     this._endIfUnused();
+
     for (const handle of listening) handle._emit('unsubscribed', { reason: 'unsubscribe called' }, called);
   }
 
@@ -109,10 +123,12 @@ export class Topic implements Registration {
   _begin(): void {
     const missed = this._isConfirmed && this._hasGap;
     const called = new Set();
+
     this._state = 'subscribed';
     this._confirmations += 1;
     this._isConfirmed = true;
     this._hasGap = false;
+
     for (const handle of [...this._listening]) {
       const resumed = !missed && handle._since < this._confirmations;
       if (handle.state === 'subscribed') handle._emit('subscribed', { resumed, missed }, called);
@@ -122,6 +138,7 @@ export class Topic implements Registration {
   /** Ends all handles. */
   _end(reason: string): void {
     if (this._state === 'unsubscribed') return;
+
     this._state = 'unsubscribed';
     this._presence._stop();
     this._leave();
@@ -146,6 +163,7 @@ export class Topic implements Registration {
         handle._emit(event, value(), new Set(older.flatMap((other) => other._listenersOf(event))));
       });
     };
+
     if (this._state === 'subscribed') tell('subscribed', () => ({ resumed: false, missed: false }));
     if (count !== undefined) tell('presence', () => ({ joins: Object.fromEntries(connections), leaves: {}, count }));
     if (members.size) tell('members', () => ({ joins: [...members.values()], leaves: [], updates: [] }));

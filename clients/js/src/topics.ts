@@ -7,10 +7,10 @@ import { isStored, type PresenceFrame, type TopicsFrame } from './protocol.js';
 import { createRegistrations, type Renewal } from './registrations.js';
 import type { Arrival } from './session.js';
 import type { SavedTopic } from './storage.js';
-import type { Streams } from './streams.js';
+import type { StoredStreams } from './streams.js';
 import type { Subscription } from './subscription.js';
 import { after, nothing, soon } from './timers.js';
-import { type Delivery, Topic } from './topic.js';
+import { type Delivery, Topic, withoutAck } from './topic.js';
 import type { SendOptions, SubscribeOptions } from './types.js';
 
 export interface Topics {
@@ -44,7 +44,13 @@ export interface TopicsOwner {
   _isClaimed(name: string): boolean;
 }
 
-export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal, streams: Streams, owner: TopicsOwner): Topics {
+export function createTopics(
+  timeoutMs: number,
+  graceMs: number,
+  renew: Renewal,
+  streams: StoredStreams,
+  owner: TopicsOwner,
+): Topics {
   const registrations = createRegistrations<Topic>(timeoutMs, 'subscribe', 'topics', renew, settled, streams);
   const { _items: wanted, _held: held } = registrations;
   /** Topics of the page before the reload that this page has not asked for yet. */
@@ -80,35 +86,49 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
 
   /** Drops waiting frames that come again, because the position is still before them. */
   const dropStored = (topic: Topic): void => {
-    for (const [frame, acknowledge] of topic._backlog) if (isStored(frame)) acknowledge();
-    topic._backlog = topic._backlog.filter(([frame]) => !isStored(frame));
+    for (const delivery of topic._backlog) {
+      if (isStored(delivery._frame)) delivery._acknowledge();
+    }
+    topic._backlog = topic._backlog.filter((delivery) => !isStored(delivery._frame));
   };
 
   const create = (name: string): Topic => {
     const stopReading = (): void => {
       streams._stopRemembering(name);
     };
+
     const topic: Topic = new Topic(name, graceMs, owner._publish.bind(owner, name), stopReading, () => {
-      for (const [, acknowledge] of topic._backlog.splice(0)) acknowledge();
+      for (const delivery of topic._backlog.splice(0)) delivery._acknowledge();
+
       const wasParked = parked.get(name) === topic;
-      for (const topics of [wanted, parked]) if (topics.get(name) === topic) topics.delete(name);
+      for (const topics of [wanted, parked]) {
+        if (topics.get(name) === topic) topics.delete(name);
+      }
+
       if (registrations._isLeaving(name)) decisions.delete(name);
       // A parked topic that the client does not leave goes on without a subscription.
       if (wasParked ? held.has(name) : !wanted.has(name)) streams._forget(name);
       registrations._update();
     });
-    topic._isConfirmed = topic._hasGap = expired.delete(name) || hasLostAll;
+
+    topic._hasGap = expired.delete(name) || hasLostAll;
+    topic._isConfirmed = topic._hasGap;
     return topic;
   };
 
   const flush = (topic: Topic): void => {
-    for (let next; topic._handles && (next = topic._backlog.shift()); ) owner._deliver(next, topic);
+    while (topic._handles) {
+      const next = topic._backlog.shift();
+      if (!next) return;
+      owner._deliver(next, topic);
+    }
   };
 
   /** Leaves a parked topic, unless the client has it without asking. */
   const unpark = (topic: Topic): void => {
     const { _name: name } = topic;
     const backlog = isGiven(name) ? topic._backlog.splice(0) : [];
+
     expired.add(name);
     if (!isGiven(name)) held.add(name);
     topic._end('not subscribed again');
@@ -119,23 +139,26 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     stopParking();
     hasLostAll = false;
     for (const topic of [...parked.values()]) unpark(topic);
-    streams._disinherit((name) => wanted.has(name) || isGiven(name));
+    streams._dropInherited((name) => wanted.has(name) || isGiven(name));
   };
 
   const restore = (restored: SavedTopic[] | null): void => {
     hasLostAll = !restored;
     for (const topic of wanted.values()) topic._isConfirmed = hasLostAll;
+
     for (const [name, hasGap, backlog] of restored ?? []) {
       const topic = wanted.get(name) ?? create(name);
       if (!wanted.has(name)) parked.set(name, topic);
       covered.add(topic);
+
       topic._isConfirmed = true;
       topic._hasGap = hasGap;
-      topic._backlog = backlog.map((frame) => [frame, nothing]);
+      topic._backlog = backlog.map(withoutAck);
       soon(() => {
         flush(topic);
       });
     }
+
     stopParking = after(RESTORE_MS, endParking);
   };
 
@@ -145,7 +168,9 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     hasLostAll = false;
     expired.clear();
     for (const topic of [...parked.values()]) topic._end('reset');
-    for (const name of held) if (!wanted.has(name)) held.delete(name);
+    for (const name of held) {
+      if (!wanted.has(name)) held.delete(name);
+    }
     decisions.clear();
   };
 
@@ -153,6 +178,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
   const afterDecisions = (link: Link): void => {
     if (link !== current) return;
     registrations._use(link);
+
     for (const topic of unrepeated) {
       const wasGiven = decisions.get(topic) === 'subscribed';
       decisions.delete(topic);
@@ -173,10 +199,12 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
       const topic = wanted.get(name) ?? parked.get(name) ?? create(name);
       parked.delete(name);
       wanted.set(name, topic);
+
       if (name && streams._open(name, options, topic._isStreamInUse())) {
         dropStored(topic);
         topic._asked = undefined;
       }
+
       const handle = topic._open(options, timeoutMs);
       registrations._update();
       soon(() => {
@@ -186,12 +214,13 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     },
     _unsubscribe(name) {
       held.add(name);
-      (wanted.get(name) ?? parked.get(name) ?? create(name))._end('unsubscribe called');
+      const topic = wanted.get(name) ?? parked.get(name) ?? create(name);
+      topic._end('unsubscribe called');
     },
     _greeting() {
       covered = new Set(all().filter((topic) => topic._isConfirmed));
       for (const name of wanted.keys()) held.add(name);
-      all().forEach(dropStored);
+      for (const topic of all()) dropStored(topic);
       return wanted;
     },
     _welcomed(link, { missed, _isOtherUser: isOtherUser, _restored: restored }, awaitsDecisions) {
@@ -200,6 +229,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
       for (const topic of all()) topic._hasGap ||= missed || !covered.has(topic);
       current = link;
       unrepeated = new Set(decisions.keys());
+
       const proceed = (): void => {
         afterDecisions(link);
       };
@@ -221,13 +251,17 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     },
     _isLeaving: (name) => !parked.has(name) && registrations._isLeaving(name),
     _push(delivery) {
-      const [frame, acknowledge] = delivery;
+      const { _frame: frame, _acknowledge: acknowledge } = delivery;
       const { topic: name = '' } = frame;
-      const [topic, waiting] = [wanted.get(name), parked.get(name)];
+      const topic = wanted.get(name);
+      const waiting = parked.get(name);
+
       // A volatile push waits in no backlog, which a reload would also write to the storage.
       if (frame.type === 'push' && frame.volatile && (waiting ?? topic?._backlog.length)) return;
+
       if (waiting) {
-        if (waiting._backlog.push(delivery) > BACKLOG_MAX) unpark(waiting);
+        waiting._backlog.push(delivery);
+        if (waiting._backlog.length > BACKLOG_MAX) unpark(waiting);
       } else if (topic?._backlog.length) {
         topic._backlog.push(delivery);
       } else if (topic ? topic._handles : !registrations._isLeaving(name)) {
@@ -237,15 +271,18 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
       }
     },
     _show(frame) {
-      (wanted.get(frame.topic) ?? parked.get(frame.topic))?._presence._apply(frame);
+      const topic = wanted.get(frame.topic) ?? parked.get(frame.topic);
+      topic?._presence._apply(frame);
     },
     _decide({ type, topics: names }) {
       for (const name of names) {
         const topic = wanted.get(name) ?? parked.get(name);
         unrepeated.delete(name);
+
         // A request of the application that is not answered yet is newer than the decision.
         const isJoining = topic && !topic._confirmations && !covered.has(topic);
         if (type === 'subscribed' ? registrations._isLeaving(name) : isJoining) continue;
+
         const isNews = decisions.get(name) !== type;
         if (type === 'unsubscribed') revoke(topic, name);
         decisions.set(name, type);
@@ -255,7 +292,10 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     _saved: () =>
       all()
         .filter((topic) => topic._isConfirmed || held.has(topic._name))
-        .map((topic) => [topic._name, topic._hasGap || !topic._isConfirmed, topic._backlog.flatMap(([frame]) => (isStored(frame) ? [] : frame))]),
+        .map((topic) => {
+          const unstored = topic._backlog.map((delivery) => delivery._frame).filter((frame) => !isStored(frame));
+          return [topic._name, topic._hasGap || !topic._isConfirmed, unstored];
+        }),
     _reset() {
       forget();
       held.clear();

@@ -4,7 +4,7 @@
  * fails both, and credentials are sent only after the choice.
  */
 
-import { broken, type Channel, type ChannelOwner, type Dial, type Ending } from './channel.js';
+import { broken, type Channel, type ChannelOwner, type Dial, type CloseInfo } from './channel.js';
 import { BLOCKED_MS, UPGRADE_MS } from './limits.js';
 import type { Frame } from './protocol.js';
 import { openEventStream } from './sse.js';
@@ -20,6 +20,7 @@ export function createDial(options: Options<UserId>, timeoutMs: number): Dial {
   if (!transports.length || transports.some((name) => !TRANSPORTS.includes(name))) {
     throw new TypeError('transports are websocket and sse');
   }
+
   let blockedUntil = 0;
   const blocked = (): void => {
     blockedUntil = Date.now() + BLOCKED_MS;
@@ -31,13 +32,16 @@ export function createDial(options: Options<UserId>, timeoutMs: number): Dial {
     const { WebSocket = scope.WebSocket, fetch = scope.ReadableStream && scope.fetch } = options;
     const socket = transports.includes('websocket') && WebSocket && ((to: ChannelOwner) => openWebSocket(WebSocket, url, to));
     const stream = transports.includes('sse') && fetch && ((to: ChannelOwner) => openEventStream(fetch, url, to));
+
     if (!socket || !stream) {
       if (socket) return socket(owner);
       if (stream) return stream(owner);
       throw new Error(`the option ${transports.includes('websocket') ? 'WebSocket' : 'fetch'} is missing`);
     }
+
     const until = blockedUntil;
     if (Date.now() >= until) return race(socket, stream, Math.min(UPGRADE_MS, timeoutMs / 4), blocked, owner);
+
     // The verdict stands only if the stream works: this may be another network.
     blockedUntil = 0;
     return stream({
@@ -57,8 +61,8 @@ function race(openSocket: Open, openStream: Open, waitMs: number, blocked: () =>
   let socket: Channel;
   let stream: Channel | undefined;
   let chosen: Channel | undefined;
-  let socketEnd: Ending | undefined;
-  let streamEnd: Partial<Ending> | undefined;
+  let socketEnd: CloseInfo | undefined;
+  let streamEnd: Partial<CloseInfo> | undefined;
   /** First frame of the stream. No other one follows before the answer, except a refusal. */
   let hello: Frame | undefined;
 
@@ -90,12 +94,12 @@ function race(openSocket: Open, openStream: Open, waitMs: number, blocked: () =>
     },
   };
 
-  const fail = (ending: Ending): void => {
+  const fail = (ending: CloseInfo): void => {
     channel._close();
     owner._ended({ ...ending, ...(chosen ? {} : streamEnd) });
   };
 
-  const streamFailed = (news: Partial<Ending>): void => {
+  const streamFailed = (news: Partial<CloseInfo>): void => {
     stopWait();
     stream?._close();
     streamEnd = news;
@@ -135,6 +139,7 @@ function race(openSocket: Open, openStream: Open, waitMs: number, blocked: () =>
       for (const opened of [socket, stream]) opened?._close(code, isSilent);
     },
   };
+
   let stopWait = nothing;
   socket = openSocket(socketOwner);
   stopWait = after(waitMs, tryStream);

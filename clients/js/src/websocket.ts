@@ -1,6 +1,6 @@
 /** Channel over a WebSocket. */
 
-import { broken, type Channel, type ChannelOwner, type Ending, readRefusal } from './channel.js';
+import { broken, type Channel, type ChannelOwner, type CloseInfo, readRefusal } from './channel.js';
 import type { Frame } from './protocol.js';
 import { soon } from './timers.js';
 import type { WebSocketConstructor } from './types.js';
@@ -34,7 +34,7 @@ export function openWebSocket(WebSocket: WebSocketConstructor, url: string, owne
   let socket: Socket | undefined;
   let isOver = false;
   let isGreeted = false;
-  let trouble = '';
+  let lastError = '';
 
   const close = (code?: number, isSilent?: boolean): void => {
     if (isOver) return;
@@ -43,7 +43,7 @@ export function openWebSocket(WebSocket: WebSocketConstructor, url: string, owne
     else socket?.close(code);
   };
 
-  const end = (ending: Ending): void => {
+  const end = (ending: CloseInfo): void => {
     if (isOver) return;
     close();
     owner._ended(ending);
@@ -56,12 +56,12 @@ export function openWebSocket(WebSocket: WebSocketConstructor, url: string, owne
       if (!isOver) owner._received(JSON.parse(data) as Frame);
     };
     socket.onerror = ({ message }) => {
-      trouble = message ?? '';
+      lastError = message ?? '';
       // The WebSocket of Node 22 has no `close` event after a failed handshake.
-      if (!isGreeted) end(broken(trouble || 'connection failed'));
+      if (!isGreeted) end(broken(lastError || 'connection failed'));
     };
     socket.onclose = ({ code, reason }) => {
-      end({ code, reason: reason || trouble || 'connection lost' });
+      end({ code, reason: reason || lastError || 'connection lost' });
     };
     socket.on?.('unexpected-response', (_, response) => {
       void readRefusal(response.statusCode, response.headers['retry-after'], () => textOf(response)).then(end);
