@@ -33,9 +33,11 @@ audit();
 /** @param {string} agent */
 async function keepBusy(agent) {
   while (!isStopping) {
-    const [job, workMs] = [randomUUID(), randomInt(100, 500)];
+    const job = randomUUID();
+    const workMs = randomInt(100, 500);
     const times = { waitMs: Number(WAIT_MS), timeoutMs: Number(TIMEOUT_MS) };
     const result = await service.call(agent, 'run', { job, workMs }, times);
+
     switch (result.outcome) {
       case 'reply':
         jobs[Object(result.reply).job === job ? 'answered' : 'wrong'].push(job);
@@ -52,6 +54,7 @@ async function keepBusy(agent) {
       case 'unknown':
         jobs.unknown.push(job);
     }
+
     if ('reason' in result) reasons.set(result.reason, (reasons.get(result.reason) ?? 0) + 1);
     await sleep(REST_MS);
   }
@@ -67,8 +70,10 @@ function counts() {
 function audit() {
   /** @type {Map<string, number>} */
   const runs = new Map();
-  for (const job of existsSync(LEDGER) ? readFileSync(LEDGER, 'utf8').split('\n') : [])
+  for (const job of existsSync(LEDGER) ? readFileSync(LEDGER, 'utf8').split('\n') : []) {
     runs.set(job, (runs.get(job) ?? 0) + 1);
+  }
+
   const ran = (/** @type {string[]} */ some, times = 1) => some.filter((job) => (runs.get(job) ?? 0) >= times).length;
   const faults = {
     'answered, but never ran': jobs.answered.length - ran(jobs.answered),
@@ -76,6 +81,7 @@ function audit() {
     'wrong answer': jobs.wrong.length,
     'ran twice': ran(Object.values(jobs).flat(), 2),
   };
+
   console.log(`${counts()}\nunknown, and ran: ${ran(jobs.unknown)}`);
   for (const [fault, count] of Object.entries(faults)) console.log(`${fault}: ${count}`);
   process.exitCode = Object.values(faults).some(Boolean) ? 1 : 0;

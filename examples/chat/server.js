@@ -31,7 +31,9 @@ const app = express().use(express.static('public'), express.json());
 
 // A real application checks a password here.
 app.post('/api/login', async (request, response) => {
-  const [cookie, user] = [randomUUID(), textOf(request, 40)];
+  const cookie = randomUUID();
+  const user = textOf(request, 40);
+
   await endSession(cookieOf(request));
   sessions.set(cookie, { user, device: randomUUID() });
   response.cookie('chat', cookie, { httpOnly: true, sameSite: 'strict' }).json({});
@@ -80,6 +82,7 @@ app.post('/api/rooms/:topic/messages', async (request, response) => {
 app.post('/api/rooms/:topic/read', async (request, response) => {
   const { user, room } = membershipOf(request);
   if (!Number.isInteger(request.body?.id)) refuse(400, 'The request is invalid.');
+
   const data = { topic: room.topic, id: markRead(room, user, request.body.id) };
   response.json(report([await service.pushToUser(user, { event: 'read', data, ttlMs: PUSH_TTL_MS })]));
 });
@@ -93,16 +96,22 @@ app.post('/api/rooms/:topic/invite', async (request, response) => {
 app.post('/api/rooms/:topic/remove', async (request, response) => {
   const { room, guest } = guestOf(request);
   room.members.delete(guest);
-  const evict = async () => room.members.has(guest) || service.unsubscribe(guest, [room.topic]);
+
+  const evict = async () => {
+    if (!room.members.has(guest)) await service.unsubscribe(guest, [room.topic]);
+  };
   // Until its end, a token from before the removal lets the guest subscribe again.
   setTimeout(() => evict().catch(console.error), ROOM_TOKEN_END_MS);
   await evict();
+
   response.json(await announceRooms([...room.members.keys(), guest]));
 });
 
 /** @type {express.ErrorRequestHandler} */
-const sendError = (error, _request, response, next) =>
-  error.expose ? response.status(error.status).send({ error: error.message }) : next(error);
+const sendError = (error, _request, response, next) => {
+  if (error.expose) response.status(error.status).send({ error: error.message });
+  else next(error);
+};
 app.use(sendError);
 
 const server = app.listen(Number(PORT), '127.0.0.1', (error) => {

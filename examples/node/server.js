@@ -30,6 +30,7 @@ const server = createServer(async (request, response) => {
     response.writeHead(404).end();
     return;
   }
+
   try {
     const answer = await registry.deliver(await json(request));
     response.writeHead(200, { 'Content-Type': 'application/json' }).end(JSON.stringify(answer));
@@ -62,12 +63,14 @@ const silent = new WeakSet();
 
 sockets.on('connection', async (socket, request) => {
   socket.on('error', () => socket.terminate());
+
   // Check a token or a cookie here, and take the user from it.
   const user = new URL(request.url ?? '', 'http://localhost').searchParams.get('user') ?? '';
   if (user === '' || Buffer.byteLength(user) > USER_BYTES_MAX) {
     socket.close(1008, 'user: missing or too long');
     return;
   }
+
   /** @type {import('switchboard-service').Client} */
   const client = {
     push: (message) => new Promise((resolve) => socket.send(JSON.stringify(message), (error) => resolve(!error))),
@@ -76,11 +79,13 @@ sockets.on('connection', async (socket, request) => {
     missed: () => socket.send(JSON.stringify({ from: NAME, missed: true })),
   };
   const connection = registry.register(user, client, { policy: 'newest_wins' });
+
   socket.on('close', () => registry.unregister(connection));
   socket.on('pong', () => silent.delete(socket));
   socket.on('message', async (data) => {
     if (await registry.mayServe(connection)) socket.send(JSON.stringify({ from: NAME, echo: String(data) }));
   });
+
   // This waits for the registration, so every push after the welcome finds the user.
   if (await registry.mayServe(connection)) socket.send(JSON.stringify({ from: NAME, welcome: user }));
 });

@@ -69,6 +69,7 @@ const server = app.listen(Number(PORT), '127.0.0.1', (error) => {
 async function stream(user, words) {
   const answer = Math.max(Date.now(), (answers.get(user) ?? 0) + 1);
   answers.set(user, answer);
+
   let index = 0;
   try {
     for await (const text of words) {
@@ -87,7 +88,9 @@ async function stream(user, words) {
  * @param {Piece} piece
  */
 async function push(user, piece) {
-  const [idempotencyKey, deadline] = [randomUUID(), Date.now() + REPEAT_MS];
+  const idempotencyKey = randomUUID();
+  const deadline = Date.now() + REPEAT_MS;
+
   while (Date.now() < deadline) {
     const result = await service.pushToUser(user, { data: piece, store: true }, { idempotencyKey });
     if ('position' in result && result.position) return;

@@ -21,8 +21,12 @@ export function Chat({ session: { user, rooms }, reload }: ChatProps) {
   useStatus(isAway || !isVisible ? 'away' : null);
 
   // A push with `from` comes from another page, which must not speak for the back end.
-  useClientEvent('push', ({ event, from }) => !from && event === 'rooms' && reload());
-  useClientEvent('connected', ({ resumed }) => resumed || reload());
+  useClientEvent('push', ({ event, from }) => {
+    if (!from && event === 'rooms') reload();
+  });
+  useClientEvent('connected', ({ resumed }) => {
+    if (!resumed) reload();
+  });
   // A logout in another tab closes this connection, too.
   useClientEvent('disconnected', reload);
 

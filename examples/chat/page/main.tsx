@@ -10,10 +10,13 @@ import { Form } from './form.js';
 function App() {
   const [session, setSession] = useState<Session | null>();
   const requests = useRef(0);
+
   // Only the newest request counts: an older one may describe the former user.
   const reload = useCallback(() => {
     const request = ++requests.current;
-    void load<Session>('session').then((loaded) => request === requests.current && setSession(loaded));
+    void load<Session>('session').then((loaded) => {
+      if (request === requests.current) setSession(loaded);
+    });
   }, []);
   useEffect(reload, [reload]);
 

@@ -7,6 +7,7 @@ import { Form } from './form.js';
 function useOnline(topic: string) {
   const client = useClient();
   const [online, setOnline] = useState<{ user: string; isAway: boolean }[]>([]);
+
   useEffect(() => {
     const room = client.subscribe(topic, { presence: true });
     const update = () => {
@@ -16,6 +17,7 @@ function useOnline(topic: string) {
     room.on('presence', update).on('members', update);
     return () => room.release();
   }, [client, topic]);
+
   return online;
 }
 

@@ -28,7 +28,9 @@ export function RoomPane({ room, user, isOpen, isVisible, onUnread }: Props) {
 
   const { error, publish } = useSubscription(room.topic, {
     getToken: room.owner ? () => get<string>(`${path}/token`) : undefined,
-    onSubscribed: ({ resumed }) => resumed || load<Message[]>(`${path}/messages`).then(add),
+    onSubscribed: async ({ resumed }) => {
+      if (!resumed) add(await load<Message[]>(`${path}/messages`));
+    },
     // The gateway sets `from` on everything that a page publishes, so no page can forge a message.
     onPush: ({ event, data, from }) => {
       if (!from && event === 'message') add([data as Message]);
@@ -69,16 +71,19 @@ function merge(known: Message[], more: Message[]): Message[] {
 function useReadMark(room: Room, inView = 0): number {
   const [latest, setLatest] = useState(0);
   const read = Math.max(room.read, latest);
+
   useClientEvent('push', ({ event, data, from }) => {
     if (from || event !== 'read') return;
     const { topic, id } = data as { topic: string; id: number };
     if (topic === room.topic) setLatest((known) => Math.max(known, id));
   });
+
   useEffect(() => {
     if (inView <= read) return;
     setLatest(inView);
     // After a failure the messages are unread again at the next reload, which does no harm.
     void post(`rooms/${room.topic}/read`, { id: inView });
   }, [room.topic, inView, read]);
+
   return read;
 }

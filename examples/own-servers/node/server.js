@@ -11,13 +11,16 @@ if (cluster.isPrimary) {
   cluster.once('listening', (_, { port }) => console.log(`Listening on ws://${HOST}:${port}`));
 } else {
   const server = new WebSocketServer({ host: HOST, port: Number(PORT), maxPayload: 65_536 });
-  const onDrain = () => server.clients.forEach((socket) => socket.close(1012));
+  const onDrain = () => {
+    for (const socket of server.clients) socket.close(1012);
+  };
   const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain });
   process.once('SIGTERM', () => registry.close().then(() => process.exit()));
 
   server.on('connection', (socket, request) => {
     socket.on('error', () => socket.terminate());
     if (registry.draining) return socket.close(1012);
+
     // Check a token or a cookie here, and take the user from it.
     const { user = '', room = 'lobby' } = Object.fromEntries(new URLSearchParams(request.url?.split('?')[1]));
     serve(registry, socket, user, `room:${room}`).catch(() => socket.close(1008, 'invalid user or room'));
@@ -31,18 +34,24 @@ if (cluster.isPrimary) {
  * @param {string} room
  */
 async function serve(registry, socket, user, room) {
-  const send = (/** @type {object} */ frame) => (socket.send(JSON.stringify(frame)), socket.readyState === socket.OPEN);
+  const send = (/** @type {object} */ frame) => {
+    socket.send(JSON.stringify(frame));
+    return socket.readyState === socket.OPEN;
+  };
+
   const registration = registry.register(user, {
     push: send,
     close: (code, reason) => socket.close(code, reason),
     missed: () => send({ event: 'missed' }), // The client then loads its state again.
   });
+
   socket.on('close', () => registry.unregister(registration));
   socket.on('message', async (text) => {
     if (!(await registry.mayServe(registration))) return;
     // The registry logs a refused push.
     registry.pushToTopic(room, { event: 'said', data: { user, text: `${text}` } }).catch(() => {});
   });
+
   // Every push after the welcome finds this client, by its user and by its room.
   if (await registry.join(registration, room)) send({ event: 'welcome', data: { worker: process.pid } });
 }

@@ -9,7 +9,10 @@ const { HOST = '127.0.0.1', PORT = '9000' } = process.env;
 
 /** Connected chargers, each with the function that sends it away. @type {Set<() => void>} */
 const dismissals = new Set();
-const onDrain = () => dismissals.forEach((dismiss) => dismiss());
+const onDrain = () => {
+  for (const dismiss of dismissals) dismiss();
+};
+
 const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain });
 const server = new ocpp.RPCServer({ protocols: ['ocpp1.6'] });
 
@@ -40,11 +43,18 @@ server.on('client', (/** @type {Charger} */ charger) => {
       return answer;
     },
   };
+
   // A charger that reconnects replaces its half-open socket, on any server.
   const registration = registry.register(`${charger.identity}`, client, { policy: 'newest_wins' });
-  const dismiss = () => (registry.unregister(registration), void charger.close({ code: 1012 }));
+  const dismiss = () => {
+    registry.unregister(registration);
+    charger.close({ code: 1012 });
+  };
   dismissals.add(dismiss);
-  charger.on('close', () => (dismissals.delete(dismiss), registry.unregister(registration)));
+  charger.on('close', () => {
+    dismissals.delete(dismiss);
+    registry.unregister(registration);
+  });
 
   /** @type {(action: string, answer: () => object) => void} */
   const handle = (action, answer) =>

@@ -25,6 +25,7 @@ export class Answer {
       this.repeated += 1;
       return;
     }
+
     this.pieces.push({ ...piece, lost });
     this.next = piece.index + 1;
     this.lost += lost;

@@ -40,6 +40,7 @@ export function watchFailures(client, gateways, currentAnswer, changed) {
   function begin(kind) {
     const { id, next, isRunning } = currentAnswer();
     if (!isRunning || lasting()) return;
+
     failures.push({ answer: id, index: next, kind, from: gateway, began: Date.now() });
     if (failures.length > FAILURES_MAX) failures.shift();
     failedAttempts = 0;
@@ -59,14 +60,21 @@ export function watchFailures(client, gateways, currentAnswer, changed) {
   function end(kind) {
     const failure = lasting();
     if (!failure) return;
-    Object.assign(failure, { kind: failure.kind ?? kind, to: gateway, ended: Date.now() });
+
+    failure.kind ??= kind;
+    failure.to = gateway;
+    failure.ended = Date.now();
     changed();
   }
 
   // One dead gateway costs at most one attempt. If all gateways fail, the network is the cause.
   function attemptFailed() {
     const failure = lasting();
-    if (!failure || ++failedAttempts < Math.max(gateways, 2)) return;
+    if (!failure) return;
+
+    failedAttempts += 1;
+    if (failedAttempts < Math.max(gateways, 2)) return;
+
     failure.kind ??= 'Lost network';
     changed();
   }
@@ -76,11 +84,14 @@ export function watchFailures(client, gateways, currentAnswer, changed) {
   client.on('error', attemptFailed);
   // A socket can outlast a short time offline. The next word then ends the failure.
   addEventListener('offline', () => begin('Lost network'));
-  client.on('push', () => navigator.onLine && client.state === 'connected' && end());
+  client.on('push', () => {
+    if (navigator.onLine && client.state === 'connected') end();
+  });
   addEventListener('pagehide', () => {
     begin('Reload');
     sessionStorage.setItem(KEY, JSON.stringify(failures));
   });
+
   return failures;
 }
 

@@ -10,7 +10,7 @@ const HEADING = '## ';
 export const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 export class View {
-  /** @type {[Answer, Failure[]] | undefined} */
+  /** @type {{ answer: Answer, failures: Failure[] } | undefined} */
   #pending;
   /** @type {Answer | undefined} */
   #answer;
@@ -24,13 +24,14 @@ export class View {
   /** @param {Answer} answer @param {Failure[]} failures of this answer */
   show(answer, failures) {
     if (!this.#pending) setTimeout(() => this.#render(), RENDER_MS);
-    this.#pending = [answer, failures];
+    this.#pending = { answer, failures };
   }
 
   #render() {
     if (!this.#pending) return;
-    const [answer, failures] = this.#pending;
+    const { answer, failures } = this.#pending;
     this.#pending = undefined;
+
     if (answer !== this.#answer) this.#clear(answer);
     for (const { index, lost, text } of answer.pieces.slice(this.#written)) {
       this.#markUpTo(index, failures);
@@ -38,8 +39,12 @@ export class View {
       if (text) this.#write(text);
     }
     this.#written = answer.pieces.length;
+
     this.#markUpTo(answer.next, failures);
-    for (const [failure, marks] of this.#marks) for (const mark of marks) describe(mark, failure);
+    for (const [failure, marks] of this.#marks) {
+      for (const mark of marks) describe(mark, failure);
+    }
+
     element('answer').ariaBusy = String(answer.isRunning);
     const { words, lost, repeated } = answer;
     showCounts({ words, lost, repeated, survived: failures.filter(({ to }) => to).length });
@@ -47,7 +52,9 @@ export class View {
 
   /** @param {Answer} answer */
   #clear(answer) {
-    [this.#answer, this.#written, this.#block] = [answer, 0, undefined];
+    this.#answer = answer;
+    this.#written = 0;
+    this.#block = undefined;
     this.#marks.clear();
     for (const id of ['answer', 'failures']) element(id).replaceChildren();
   }
@@ -83,7 +90,9 @@ export class View {
   #markUpTo(index, failures) {
     for (const failure of failures) {
       if (failure.index > index || this.#marks.has(failure)) continue;
-      const [mark, entry] = [create('mark'), create('button')];
+
+      const mark = create('mark');
+      const entry = create('button');
       entry.addEventListener('click', () => mark.scrollIntoView({ block: 'center' }));
       this.#append(mark);
       element('failures').appendChild(create('li')).append(entry);
@@ -99,6 +108,7 @@ function describe(mark, { kind, from, to, began, ended = began }) {
   const pause = ended - began < 50 ? 'no pause' : `${((ended - began) / 1000).toFixed(1)} s`;
   const details = to ? `${route}, ${pause}` : 'reconnecting…';
   if (mark.textContent === `${name} ${details}`) return;
+
   mark.className = to ? 'survived' : 'lasting';
   mark.replaceChildren(create('b', '', name), ` ${details}`);
 }
