@@ -58,7 +58,8 @@ export const app = {
 
 /** @param {Record<string, string>} [more] */
 function headers(more = {}) {
-  const [text, id] = [key.get(), app.get()];
+  const text = key.get();
+  const id = app.get();
   return { ...(text && { Authorization: `Bearer ${text}` }), ...(id && { 'Switchboard-App': id }), ...more };
 }
 
@@ -88,6 +89,7 @@ export async function send(method, path, { signal, accept, body } = {}) {
   if (response.ok) {
     return response;
   }
+
   const error = await errorOf(response);
   // Late answers to a former key must not disturb the form.
   if (response.status === 401 && used === key.get()) {
@@ -165,6 +167,7 @@ export async function exact(path, signal) {
       exactAgainAt = Date.now() + CACHED_FOR_MS;
     }
   }
+
   const { body } = await cached(path, signal);
   return { body: /** @type {T} */ (body), isExact: false };
 }

@@ -34,7 +34,7 @@ import { page as webhooks } from './pages/webhooks.js';
  *
  * @typedef {(context: Context) => Page} PageFunction
  *
- * @typedef {object} Place
+ * @typedef {object} MenuEntry
  * @property {string} path first part of the address
  * @property {string} label
  * @property {PageFunction} page
@@ -44,7 +44,7 @@ import { page as webhooks } from './pages/webhooks.js';
  * @property {boolean} [isShared] whether the page is closed to the keys of apps
  */
 
-/** Groups of the menu, by their titles. @type {Record<string, Place[]>} */
+/** Groups of the menu, by their titles. @type {Record<string, MenuEntry[]>} */
 const GROUPS = {
   Cluster: [
     { path: '', label: 'Overview', page: overview, role: 'read', isShared: true },
@@ -79,10 +79,10 @@ const GROUPS = {
   ],
 };
 
-const PLACES = Object.values(GROUPS).flat();
+const MENU_ENTRIES = Object.values(GROUPS).flat();
 
 /** Characters of a heading that fit a phone. */
-const HEADING = 48;
+const HEADING_LENGTH_MAX = 48;
 
 const navigation = h('nav', { 'aria-label': 'Pages', id: 'pages' });
 const menu = h(
@@ -101,7 +101,7 @@ function toggle() {
 /** Ends the work of the page that is shown. */
 let leaving = new AbortController();
 
-/** @param {Place} place */
+/** @param {MenuEntry} entry */
 function isAllowed({ role, needsAll = false, isShared = false }) {
   const reaches = (!needsAll || access.reachesAll()) && (!isShared || access.reachesCluster());
   return (role === null || access.can(role)) && reaches;
@@ -109,7 +109,7 @@ function isAllowed({ role, needsAll = false, isShared = false }) {
 
 /** Path of the first page for which the key has a role, or of the one that needs none. */
 function home() {
-  return PLACES.find((place) => place.role !== null && isAllowed(place))?.path ?? 'api';
+  return MENU_ENTRIES.find((entry) => entry.role !== null && isAllowed(entry))?.path ?? 'api';
 }
 
 /**
@@ -118,10 +118,11 @@ function home() {
  * @param {string} current path of the page that is shown
  */
 function menuGroups(current) {
-  const entry = (/** @type {Place} */ { path, label }) =>
+  const linkTo = (/** @type {MenuEntry} */ { path, label }) =>
     h('a', { href: address(path === '' ? [] : [path]), 'aria-current': path === current && 'page' }, label);
-  return Object.entries(GROUPS).map(([title, places]) => {
-    const [id, links] = [`menu-${title}`, places.filter(isAllowed).map(entry)];
+  return Object.entries(GROUPS).map(([title, entries]) => {
+    const id = `menu-${title}`;
+    const links = entries.filter(isAllowed).map(linkTo);
     return links.length > 0 && h('div', { role: 'group', 'aria-labelledby': id }, h('p', { id }, title), links);
   });
 }
@@ -130,11 +131,13 @@ function menuGroups(current) {
 function show() {
   leaving.abort();
   leaving = new AbortController();
+
   const [path = '', search = ''] = location.hash.replace(/^#\/?/, '').split('?');
   const [given = '', ...names] = path.split('/').map(decoded);
   const first = given === '' ? home() : given;
-  const place = PLACES.find((place) => place.path === first);
-  const { title, content } = pageOf(place, { names, query: new URLSearchParams(search), signal: leaving.signal });
+  const entry = MENU_ENTRIES.find((entry) => entry.path === first);
+  const { title, content } = pageOf(entry, { names, query: new URLSearchParams(search), signal: leaving.signal });
+
   fill(navigation, menuGroups(first));
   document.title = `${plain(title)} – Switchboard`;
   main.className = first === '' ? 'overview' : '';
@@ -149,31 +152,35 @@ function show() {
  * @param {string} title
  */
 function heading(title) {
-  return h('h1', { class: title.length > HEADING && 'long', tabindex: title.length > HEADING && 0 }, name(title));
+  const isLong = title.length > HEADING_LENGTH_MAX;
+  return h('h1', { class: isLong && 'long', tabindex: isLong && 0 }, name(title));
 }
 
 /**
- * @param {Place | undefined} place
+ * @param {MenuEntry | undefined} entry
  * @param {Context} context
  * @returns {Page}
  */
-function pageOf(place, context) {
-  if (!place) {
+function pageOf(entry, context) {
+  if (!entry) {
     return { title: 'No such page', content: [h('p', {}, 'The address names no page of this console.')] };
   }
-  if (place.isShared && !access.reachesCluster()) {
+
+  if (entry.isShared && !access.reachesCluster()) {
     const why = `This page is about the whole cluster. Your key belongs to the app ${access.current()?.app}.`;
-    return { title: place.label, content: [h('p', { class: 'notice' }, why)] };
+    return { title: entry.label, content: [h('p', { class: 'notice' }, why)] };
   }
-  if (!isAllowed(place)) {
-    const { role, label } = place;
+
+  if (!isAllowed(entry)) {
+    const { role, label } = entry;
     const why =
       role !== null && !access.can(role)
         ? `This page needs a key with the role ${role}. Yours has: ${access.current()?.roles.join(', ')}.`
         : `This page is about everybody. ${access.reach()}`;
     return { title: label, content: [h('p', { class: 'notice' }, why)] };
   }
-  return place.detail && context.names.length > 0 ? place.detail(context) : place.page(context);
+
+  return entry.detail && context.names.length > 0 ? entry.detail(context) : entry.page(context);
 }
 
 /** @param {string} part */
@@ -191,6 +198,7 @@ async function selectableApps() {
     app.set('');
     return [];
   }
+
   try {
     const { body } = /** @type {{ body: { apps: { id: string }[] } }} */ (await cached('v1/apps'));
     const ids = body.apps.map(({ id }) => id);
@@ -207,10 +215,12 @@ async function offerApps() {
   const options = ['', ...ids].map((id) => h('option', { value: id }, id || 'default'));
   const select = h('select', { id: 'app', onchange: choose }, options);
   select.value = app.get();
+
   function choose() {
     app.set(select.value);
     show();
   }
+
   app.isChoice = ids.length > 0;
   appChoice.hidden = !app.isChoice;
   appChoice.replaceChildren(h('label', { for: 'app' }, 'App'), select);
@@ -231,6 +241,7 @@ function frame() {
     h('label', { for: 'find' }, 'Find a user'),
     search,
   );
+
   /** @param {Event} event */
   function go(event) {
     event.preventDefault();
@@ -239,6 +250,7 @@ function frame() {
       search.value = '';
     }
   }
+
   const mark = h(
     'a',
     { class: 'mark-link', href: '#/' },
@@ -274,6 +286,7 @@ function whoami() {
 function signIn(why) {
   leaving.abort();
   key.set('');
+
   const input = h('input', { id: 'key', type: 'password', required: true, autocomplete: 'off', spellcheck: 'false' });
   const problem = h('div', {}, why !== '' && failure(new Error(why)));
   const go = h('button', { type: 'submit', class: 'main' }, 'Sign in');
@@ -281,6 +294,7 @@ function signIn(why) {
   const create = h('code', {}, 'switchboard keys create NAME --role read');
   const form = h('form', { onsubmit: enter }, h('h1', {}, 'Switchboard'), problem, field('Key', input, hint), go);
   form.append(h('p', { class: 'hint' }, 'An administrator creates keys: ', create));
+
   document.title = 'Sign in – Switchboard';
   document.body.replaceChildren(h('main', { class: 'sign-in' }, form));
   input.focus();
@@ -293,6 +307,7 @@ function signIn(why) {
       fill(problem, failure(new Error('A key has no spaces, and only letters, digits and signs of ASCII.')));
       return;
     }
+
     key.set(text);
     await start();
   }
@@ -312,6 +327,7 @@ async function start() {
     }
     return;
   }
+
   await offerApps();
   frame();
   show();

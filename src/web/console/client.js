@@ -27,6 +27,7 @@ export function testClient(signal, onConnected) {
   const allowed = new URLSearchParams(location.search).get('client') ?? '';
   const stored = JSON.parse(sessionStorage.getItem(STORED) ?? '{}');
   sessionStorage.removeItem(STORED);
+
   const known = h('datalist', { id: 'gateway-urls' });
   const url = h('input', {
     id: 'client-url',
@@ -43,6 +44,7 @@ export function testClient(signal, onConnected) {
     spellcheck: 'false',
   });
   const token = h('input', { id: 'client-token', type: 'password', value: stored.token ?? '', autocomplete: 'off' });
+
   const state = h('p', { class: 'state', role: 'status' });
   const messages = h('ol', { class: 'events', 'aria-live': 'polite' });
   const go = h('button', { type: 'submit' }, 'Connect');
@@ -52,6 +54,7 @@ export function testClient(signal, onConnected) {
     field('Token', token, 'If the gateway needs one'),
   ];
   const form = h('form', { class: 'filters', onsubmit: submit }, fields, go, known);
+
   /** @type {Switchboard | null} */
   let client = null;
 
@@ -71,13 +74,17 @@ export function testClient(signal, onConnected) {
   function start() {
     go.textContent = 'Disconnect';
     fill(state, 'Connecting …');
-    const [target, id] = [new URL(url.value), current()?.app ?? app.get()];
+
+    const target = new URL(url.value);
+    const id = current()?.app ?? app.get();
     if (id !== '') {
       target.searchParams.set('app', id);
     }
+
     const identity = token.value === '' ? { user: user.value } : { token: token.value };
     // The policy of the page allows only a WebSocket to the gateway.
     client = new Switchboard(target.href, { ...identity, transports: ['websocket'] });
+
     client.on('connected', (event) => {
       fill(state, mark('good', `connected to ${plain(event.gateway)} as ${plain(event.user)}`));
       onConnected(event.user);
@@ -91,6 +98,7 @@ export function testClient(signal, onConnected) {
       note(`call ${TEST_EVENT}`, data);
       return data;
     });
+
     Promise.resolve(client.connect()).catch((error) => fill(state, failure(error)));
   }
 
@@ -128,6 +136,7 @@ export function testClient(signal, onConnected) {
   if (stored.user !== undefined) {
     start();
   }
+
   const about =
     'This page can connect as a test user. If a push to that user arrives here, the whole path works. ' +
     `The client answers a call of the event “${TEST_EVENT}” with the data of that call.`;

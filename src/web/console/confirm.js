@@ -50,6 +50,7 @@ export function confirm({ title, effect, verb, isHarmful = false, fields = [], r
     event.preventDefault();
     go.disabled = true;
     fill(problem);
+
     try {
       const result = await run(new FormData(form));
       isDone = true;
@@ -68,6 +69,7 @@ export function confirm({ title, effect, verb, isHarmful = false, fields = [], r
       dialog.remove();
       resolve(isDone);
     });
+
     document.body.append(dialog);
     dialog.showModal();
   });

@@ -27,11 +27,13 @@ export function curves(stats) {
     if (stats === null) {
       return h('div', {}, h('dt', {}, title), h('dd', {}, '–'));
     }
+
     const { intervals, interval_ms: length } = stats;
     // The last interval is not over, so its rate would look like a drop.
     const rates = intervals.slice(0, -1).map((one) => (1000 * results.reduce((sum, of) => sum + one[of], 0)) / length);
     const sum = total(stats, results);
     const peak = Math.max(...rates);
+
     return h(
       'div',
       { class: sum > 0 && level },
@@ -50,10 +52,12 @@ export function curves(stats) {
  * @param {string} label
  */
 function curve(values, label) {
-  const [peak, right] = [Math.max(...values) || 1, values.length - 1];
+  const peak = Math.max(...values) || 1;
+  const right = values.length - 1;
   const points = values.map((value, at) => `${at},${(HEIGHT * (1 - value / peak)).toFixed(1)}`).join(' ');
   const title = svg('title', {});
   title.textContent = label;
+
   return svg(
     'svg',
     {

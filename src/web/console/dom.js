@@ -84,15 +84,19 @@ const ACTIVE = 'button, details, form, input, select, textarea';
 export function fill(element, ...children) {
   const wanted = nodes(children);
   const present = [...element.childNodes];
-  wanted.forEach((node, index) => {
+
+  for (const [index, node] of wanted.entries()) {
     const old = present[index];
     if (!old) {
       element.append(node);
     } else if (!old.isEqualNode(node)) {
-      turn(old, node);
+      morph(old, node);
     }
-  });
-  present.slice(wanted.length).forEach((old) => old.remove());
+  }
+
+  for (const old of present.slice(wanted.length)) {
+    old.remove();
+  }
 }
 
 /**
@@ -101,7 +105,7 @@ export function fill(element, ...children) {
  * @param {ChildNode} old
  * @param {Node} node
  */
-function turn(old, node) {
+function morph(old, node) {
   if (
     !(old instanceof HTMLElement && node instanceof HTMLElement) ||
     old.tagName !== node.tagName ||
@@ -110,8 +114,13 @@ function turn(old, node) {
     old.replaceWith(node);
     return;
   }
-  old.getAttributeNames().forEach((name) => old.removeAttribute(name));
-  node.getAttributeNames().forEach((name) => old.setAttribute(name, node.getAttribute(name) ?? ''));
+
+  for (const name of old.getAttributeNames()) {
+    old.removeAttribute(name);
+  }
+  for (const name of node.getAttributeNames()) {
+    old.setAttribute(name, node.getAttribute(name) ?? '');
+  }
   fill(old, [...node.childNodes]);
 }
 
@@ -125,6 +134,7 @@ export function name(text) {
   if (!INVISIBLE.test(text)) {
     return h('bdi', { class: 'name', title: text.length > LONG && text }, text);
   }
+
   const parts = text.split(INVISIBLE).map((part, at) => (at % 2 ? h('span', { class: 'code' }, code(part)) : part));
   return h('bdi', { class: 'name', title: 'This name has invisible characters, shown by their codes' }, parts);
 }

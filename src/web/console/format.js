@@ -56,6 +56,7 @@ export function duration(ms) {
   if (seconds < 10) {
     return `${Math.max(0, seconds).toFixed(1)} s`;
   }
+
   /** @type {[number, string][]} */
   const units = [
     [86_400, 'd'],
@@ -68,8 +69,10 @@ export function duration(ms) {
 
 /** @param {number} bytes */
 export function size(bytes) {
-  const [unit, name] = bytes < 10 * 2 ** 20 ? [2 ** 10, 'KiB'] : [2 ** 20, 'MiB'];
-  return `${NUMBER.format(Math.round(bytes / unit))} ${name}`;
+  if (bytes < 10 * 2 ** 20) {
+    return `${NUMBER.format(Math.round(bytes / 2 ** 10))} KiB`;
+  }
+  return `${NUMBER.format(Math.round(bytes / 2 ** 20))} MiB`;
 }
 
 /**
@@ -82,6 +85,7 @@ export function time(at) {
   if (Number.isNaN(date.getTime())) {
     return h('span', {}, '–');
   }
+
   const today = DAY.format(date) === DAY.format(new Date());
   const text = today ? TIME.format(date) : `${DAY.format(date)}, ${TIME.format(date)}`;
   return h('time', { datetime: date.toISOString(), title: date.toISOString() }, text);

@@ -11,6 +11,7 @@
  * @typedef {import('./losses.js').Loss} Loss
  *
  * @typedef {'bad' | 'warn' | 'good'} Level
+ * @typedef {{ level: Level, text: string }} State
  *
  * @typedef {object} Finding
  * @property {Level} level
@@ -36,19 +37,19 @@ import { ofCounts, ofDelivery, ofOutages, ofUnknown, withDelivery } from './push
 import { isStoreDown, nodeOfStore, ofStore, STORED_PUSHES_FAIL } from './store.js';
 
 /** Part of the lease after which a gateway is late: it renews after a fifth. */
-const LATE = 0.5;
+const LATE_SHARE = 0.5;
 
 /** Log entries that a node may lack while it works normally. */
-const LAG = 1000;
+const LAG_MAX = 1000;
 
 /** Age of answers from memory that says that this process is cut off. */
 const OLD_MS = 5000;
 
 /** Most gateways that are named one by one. */
-const NAMED = 5;
+const NAMED_MAX = 5;
 
 /** Share of a lost gateway's users who may have closed their tabs in that moment. */
-const LEAVING = 0.1;
+const LEAVING_SHARE = 0.1;
 
 /** Time after a loss from which the users who are still away count as offline like any others. */
 const RETURN_MS = 10 * 60 * 1000;
@@ -59,7 +60,7 @@ const RETURN_MS = 10 * 60 * 1000;
  * @param {Gateway} gateway
  */
 export function silence({ lease_ms: lease, lease_remaining_ms: left }) {
-  return left !== null && lease > 0 && lease - left > LATE * lease ? lease - left : null;
+  return left !== null && lease > 0 && lease - left > LATE_SHARE * lease ? lease - left : null;
 }
 
 /**
@@ -78,47 +79,53 @@ export function byKind(all) {
  * State of a gateway in one word, with its level.
  *
  * @param {Gateway} gateway
- * @returns {[Level, string]}
+ * @returns {State}
  */
 export function stateOf(gateway) {
   if (gateway.lostAt !== undefined) {
-    return ['bad', 'lost'];
+    return { level: 'bad', text: 'lost' };
   }
   if (silence(gateway) !== null) {
-    return ['bad', 'silent'];
+    return { level: 'bad', text: 'silent' };
   }
   if (gateway.failure && gateway.connections > 0) {
-    return ['bad', 'pushes fail'];
+    return { level: 'bad', text: 'pushes fail' };
   }
   if (gateway.draining) {
-    return ['warn', 'draining'];
+    return { level: 'warn', text: 'draining' };
   }
   if (gateway.takesNoPushes) {
-    return ['warn', 'takes no pushes'];
+    return { level: 'warn', text: 'takes no pushes' };
   }
   if (gateway.sharing) {
-    return ['warn', 'shares a URL'];
+    return { level: 'warn', text: 'shares a URL' };
   }
-  return gateway.lease_remaining_ms === null ? ['warn', 'not confirmed'] : ['good', 'serving'];
+  if (gateway.lease_remaining_ms === null) {
+    return { level: 'warn', text: 'not confirmed' };
+  }
+  return { level: 'good', text: 'serving' };
 }
 
 /**
  * State of a directory node in words, with its level.
  *
  * @param {Member} member
- * @returns {[Level, string]}
+ * @returns {State}
  */
 export function stateOfNode(member) {
   if (member.state === 'unknown') {
-    return ['bad', 'no answer'];
+    return { level: 'bad', text: 'no answer' };
   }
   if (member.short_of_space !== null) {
-    return ['warn', `${member.state}, disk full`];
+    return { level: 'warn', text: `${member.state}, disk full` };
   }
   if (member.state === 'candidate') {
-    return ['warn', 'looks for a majority'];
+    return { level: 'warn', text: 'looks for a majority' };
   }
-  return (member.lag ?? 0) > LAG ? ['warn', `${member.state}, behind`] : ['good', member.state];
+  if ((member.lag ?? 0) > LAG_MAX) {
+    return { level: 'warn', text: `${member.state}, behind` };
+  }
+  return { level: 'good', text: member.state };
 }
 
 /**
@@ -135,6 +142,7 @@ export function ofDirectory(cluster, store) {
   if (!hasMajority(cluster)) {
     return [ofLostMajority(cluster, holder), ...(holder ? [] : ofStore(store))];
   }
+
   const others = cluster.members.flatMap(ofNode);
   if (holder && isStoreDown(store)) {
     return [ofSilentStore(cluster, holder), ...others];
@@ -243,7 +251,8 @@ function ofNode(member) {
     const text = `${size(member.short_of_space)} are free, so the node takes no new entries.`;
     return [{ level: 'warn', title: `The disk of node ${member.id} is full`, text, remedy: 'Free some space.', path }];
   }
-  if (member.state !== 'unknown' && (member.lag ?? 0) > LAG) {
+
+  if (member.state !== 'unknown' && (member.lag ?? 0) > LAG_MAX) {
     const text = `The node lacks ${number(member.lag)} log entries. Its disk or network is slow, or it has just started.`;
     return [{ level: 'warn', title: `Node ${member.id} is behind`, text, path }];
   }
@@ -274,12 +283,14 @@ function ofGateways(gateways) {
     const text = 'No gateway is registered in the directory.';
     return [{ level: 'bad', effect: 'Nobody can be reached', title: 'No gateway runs', text, remedy }];
   }
+
   const silent = gateways.filter((gateway) => silence(gateway) !== null);
-  const findings = silent.slice(0, NAMED).map(ofSilentGateway);
-  if (silent.length > NAMED) {
-    const title = `${count(silent.length - NAMED, 'more gateway')} do not renew their leases`;
+  const findings = silent.slice(0, NAMED_MAX).map(ofSilentGateway);
+  if (silent.length > NAMED_MAX) {
+    const title = `${count(silent.length - NAMED_MAX, 'more gateway')} do not renew their leases`;
     findings.push({ level: 'bad', title, text: 'The list of gateways has all of them.', path: ['gateways'] });
   }
+
   if (gateways.every((gateway) => gateway.draining)) {
     const text = 'Drained gateways accept no clients.';
     findings.push({
@@ -301,10 +312,13 @@ function ofGateways(gateways) {
 function ofSilentGateway(gateway) {
   const late = duration(silence(gateway) ?? 0);
   const connections = count(gateway.connections, 'connection');
-  const [kind, cause, end] =
-    gateway.carrier === undefined
-      ? ['Gateway', 'its process is frozen or has no network', 'and their clients connect elsewhere']
-      : ['Server', 'its process is frozen or busy, or reaches no gateway', 'until it registers them again'];
+  const isServer = gateway.carrier !== undefined;
+  const kind = isServer ? 'Server' : 'Gateway';
+  const cause = isServer
+    ? 'its process is frozen or busy, or reaches no gateway'
+    : 'its process is frozen or has no network';
+  const end = isServer ? 'until it registers them again' : 'and their clients connect elsewhere';
+
   return {
     level: 'bad',
     effect: 'Some users can’t be reached',
@@ -346,15 +360,17 @@ function ofLoss(loss) {
   const title = `Gateway ${plain(gateway)} was lost ${ago(at)}`;
   /** @type {Finding} */
   const finding = { level: 'warn', title, text: lossInWords(loss), path: ['gateways', gateway] };
+
   const isFresh = Date.now() - Date.parse(at) < RETURN_MS;
   if (isFresh && census === null) {
     return [{ ...finding, effect: 'A gateway was lost' }];
   }
-  if (isFresh && census && census.missing.length > Math.max(1, LEAVING * census.sampled)) {
+  if (isFresh && census && census.missing.length > Math.max(1, LEAVING_SHARE * census.sampled)) {
     const check = 'that their clients reconnect by themselves, and that their address leads to a running gateway.';
     const remedy = `${isBack ? 'Check' : 'Start the gateway again. Check'} ${check}`;
     return [{ ...finding, effect: 'Some users have not come back', remedy }];
   }
+
   // Events don't say whether a session was on a stream, where each process usually has a new name.
   const remedy = 'Start the gateway again. A server of your own may be back already, under a new name.';
   return isBack ? [] : [{ ...finding, remedy }];
@@ -370,9 +386,11 @@ export function lossInWords({ reason, census }) {
   if (census === null || census.users === null) {
     return `${cause} ${census ? 'The events of its users can’t be read.' : 'Its users are being counted.'}`;
   }
+
   const { users, hasMore, sampled, missing } = census;
   const where = app.isChoice ? ` in the app ${app.get() || 'default'}` : '';
   const had = `It had ${hasMore ? 'more than ' : ''}${count(users, 'user')}${where}.`;
+
   const part = sampled < users ? `the first ${number(sampled)}` : 'them';
   const away = `${number(missing.length)} of ${part}`;
   const back = sampled < users ? `All of ${part} have come back.` : 'Everybody has come back.';
@@ -390,10 +408,12 @@ function ofProcess({ unready, warning, ageMs }) {
   if (unready !== null) {
     return [{ level: 'warn', title: 'The process behind this page is not ready', text: sentence(unready) }];
   }
+
   if (ageMs !== null && ageMs > OLD_MS) {
     const text = `The process behind this page has heard nothing new from the directory for ${duration(ageMs)}.`;
     return [{ level: 'warn', title: 'This page shows old data', text, remedy: 'Open the console of another process.' }];
   }
+
   const title = 'The process behind this page warns';
   return warning === null ? [] : [{ level: 'warn', title, text: sentence(warning) }];
 }
@@ -428,6 +448,7 @@ export function settled(now, before) {
     const isFine = leader !== null && now.unready === null && members.every(({ state }) => state !== 'unknown');
     return isFine ? { ...now, unreported: [] } : null;
   }
+
   const states = new Map(before.cluster.members.map(({ id, state }) => [id, state]));
   const members = now.cluster.members.map((member) =>
     member.state === 'unknown' ? { ...member, state: states.get(member.id) ?? member.state } : member,
@@ -455,11 +476,13 @@ export function judge(snapshot, pushes, store, losses, webhooks) {
   if (!hasMajority(snapshot.cluster)) {
     return [...directory, ...gateways, ...delivery];
   }
+
   const isStoreNamed = directory.some(({ effect }) => effect === STORED_PUSHES_FAIL);
   const results = pushes instanceof Error ? null : pushes;
   const outages = results ? ofOutages(results, isStoreNamed) : [];
   const counts = results ? ofCounts(results, isStoreNamed || outages.length > 0) : [];
   const unknown = pushes === null ? [] : ofUnknown(pushes, snapshot.unreported);
+
   const urgent = [...gateways, ...delivery, ...directory, ...outages, ...counts, ...ofLosses(losses)];
   const all = [...urgent, ...unknown, ...webhooks, ...ofProcess(snapshot)];
   return all.toSorted((one, other) => Number(other.level === 'bad') - Number(one.level === 'bad'));
@@ -471,7 +494,7 @@ export function judge(snapshot, pushes, store, losses, webhooks) {
  */
 export function ofWebhooks(webhooks) {
   const failing = webhooks.filter((webhook) => webhook.failing !== null);
-  return failing.slice(0, NAMED).map(({ id, failing }) => ({
+  return failing.slice(0, NAMED_MAX).map(({ id, failing }) => ({
     level: 'warn',
     title: `Webhook ${id} has been failing for ${ago(failing?.since).replace(' ago', '')}`,
     text: sentence(failing?.error ?? ''),
@@ -484,7 +507,7 @@ export function ofWebhooks(webhooks) {
  *
  * @param {Finding[]} findings
  * @param {string} text headline if no finding concerns users
- * @returns {{ level: Level, text: string }}
+ * @returns {State}
  */
 export function verdict(findings, text) {
   const bad = findings.find((finding) => finding.level === 'bad' && finding.effect !== undefined);
@@ -492,6 +515,7 @@ export function verdict(findings, text) {
   if (worst?.effect !== undefined) {
     return { level: worst.level, text: worst.effect };
   }
+
   const warnings = count(findings.length, 'warning');
   return findings.length === 0 ? { level: 'good', text } : { level: 'warn', text: `${text}, with ${warnings}` };
 }

@@ -57,6 +57,7 @@ export async function repeat(ms, signal, task) {
   while (!signal.aborted) {
     const began = performance.now();
     await task();
+
     const rest = Math.min(REST * (performance.now() - began), REST_MS_MAX);
     await pause(Math.max(ms, rest), signal);
     await visible(signal);
@@ -80,6 +81,7 @@ export async function repeat(ms, signal, task) {
 export async function follow(filter, signal, reader) {
   const query = new URLSearchParams(filter);
   let delay = RETRY_MS.first;
+
   while (!signal.aborted) {
     await visible(signal);
     try {
@@ -101,6 +103,7 @@ export async function follow(filter, signal, reader) {
         }
       }
     }
+
     await pause(delay * (0.5 + Math.random()), signal);
     delay = Math.min(2 * delay, RETRY_MS.most);
   }
@@ -129,7 +132,11 @@ function report(event, body, reader) {
  */
 function untilHidden(signal) {
   const hidden = new AbortController();
-  const look = () => document.hidden && hidden.abort();
+  const look = () => {
+    if (document.hidden) {
+      hidden.abort();
+    }
+  };
   document.addEventListener('visibilitychange', look, { signal: AbortSignal.any([signal, hidden.signal]) });
   return AbortSignal.any([signal, hidden.signal]);
 }
@@ -144,6 +151,7 @@ async function* events(path, signal) {
   const response = await send('GET', path, { signal, accept: { Accept: 'text/event-stream' } });
   const body = response.body?.pipeThrough(new TextDecoderStream()) ?? new ReadableStream();
   const reader = body.getReader();
+
   let rest = '';
   try {
     for (let part = await reader.read(); !part.done; part = await reader.read()) {

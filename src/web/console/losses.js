@@ -36,7 +36,7 @@ const UNPLANNED = ['died', 'expired'];
 const RECENT_MS = 60 * 60 * 1000;
 
 /** Losses and events of gateways that are remembered. */
-const KEPT = 500;
+const HISTORY_MAX = 500;
 
 /** Latest losses whose users are counted. */
 export const COUNTED = 5;
@@ -77,6 +77,7 @@ export function followGateways(signal, show, { only, counts = true } = {}) {
     } else if (only === undefined || change.gateway === only) {
       record(history, change);
     }
+
     history.losses = history.losses.filter(({ at }) => Date.now() - Date.parse(at) < RECENT_MS);
     show(history);
   }
@@ -107,12 +108,17 @@ export function followGateways(signal, show, { only, counts = true } = {}) {
  */
 function record(history, change) {
   const { type, gateway = '', revision, at = '', reason = '' } = change;
-  history.events = [change, ...history.events].slice(0, KEPT);
+  history.events = [change, ...history.events].slice(0, HISTORY_MAX);
+
   if (type === 'gateway.up') {
-    history.losses.filter((loss) => loss.gateway === gateway).forEach((loss) => (loss.isBack = true));
+    for (const loss of history.losses) {
+      if (loss.gateway === gateway) {
+        loss.isBack = true;
+      }
+    }
   } else if (type === 'gateway.down' && UNPLANNED.includes(reason)) {
     const loss = { gateway, revision, at, reason, isBack: false, census: null };
-    history.losses = [loss, ...history.losses].slice(0, KEPT);
+    history.losses = [loss, ...history.losses].slice(0, HISTORY_MAX);
   }
 }
 
@@ -134,9 +140,13 @@ async function censusOf(loss, signal) {
   const before = censuses.get(id) ?? (await countUsers(loss, signal));
   signal.throwIfAborted();
   censuses.set(id, before);
+
   const census = { ...before, missing: await stillMissing(before.missing, loss.at, signal), checkedAt: Date.now() };
   censuses.set(id, census);
-  [...censuses.keys()].slice(0, -4 * COUNTED).forEach((old) => censuses.delete(old));
+
+  for (const old of [...censuses.keys()].slice(0, -4 * COUNTED)) {
+    censuses.delete(old);
+  }
   return census;
 }
 
@@ -152,6 +162,7 @@ async function countUsers({ gateway, revision }, signal) {
   /** @type {Set<string>} */
   const users = new Set();
   let isRead = false;
+
   const filter = { types: 'connection.closed', from_revision: String(revision - 1) };
   await follow(filter, AbortSignal.any([signal, enough.signal]), {
     onChange(change) {
@@ -165,6 +176,7 @@ async function countUsers({ gateway, revision }, signal) {
     },
     onGap: () => enough.abort(),
   });
+
   const missing = isRead ? [...users].slice(0, USERS.sampled) : [];
   const hasMore = users.size >= USERS.counted;
   return { users: isRead ? users.size : null, hasMore, sampled: missing.length, missing, checkedAt: 0 };
@@ -181,6 +193,7 @@ async function countUsers({ gateway, revision }, signal) {
 async function stillMissing(users, lostAt, signal) {
   const isMissing = (/** @type {User | undefined} */ user) =>
     user?.online === false && !(Date.parse(user.last_seen ?? '') > Date.parse(lostAt));
+
   /** @type {string[]} */
   const missing = [];
   for (let at = 0; at < users.length; at += CHUNK) {

@@ -15,6 +15,11 @@ export function mark(level, text) {
   return h('span', { class: `mark ${level}` }, h('span', { class: 'sign', 'aria-hidden': 'true' }, sign), text);
 }
 
+/** @param {import('./health.js').State} state */
+export function stateMark({ level, text }) {
+  return mark(level, text);
+}
+
 /**
  * @param {Finding[]} findings
  * @param {boolean} hasLinks

@@ -45,9 +45,14 @@ export function messageSection(kind, owner, signal) {
     columns: COLUMNS,
     limit: Infinity,
   });
+
   const older = h('button', { type: 'button', hidden: true, onclick: () => void show(last + STEP) }, 'Show older');
   const again = h('button', { type: 'button', onclick: () => void show(last) }, 'Refresh');
-  const ask = () => void remove(route, owner).then((isDone) => (isDone ? show(last) : undefined));
+  const ask = async () => {
+    if (await remove(route, owner)) {
+      await show(last);
+    }
+  };
   const clear = can('control') && h('button', { type: 'button', onclick: ask }, 'Delete the messages …');
   const buttons = h('div', { class: 'buttons' }, older, again, clear);
   const section = h('section', { hidden: true }, h('h2', {}, 'Stored messages'), note, messages.element, buttons);

@@ -22,7 +22,7 @@ const OUTAGE_MS = 15_000;
 const MISSED_USUALLY = 10;
 
 /** Most gateways that get a finding each. */
-const NAMED = 3;
+const NAMED_MAX = 3;
 
 /** @type {Record<string, (kind: string) => string>} */
 const CAUSES = {
@@ -64,6 +64,7 @@ export function withDelivery(gateways, stats) {
   if (stats === null || stats instanceof Error) {
     return gateways;
   }
+
   const failing = new Map(stats.failing.map((failure) => [failure.gateway, failure]));
   const closed = new Set(stats.without_deliver_url);
   const shared = new Set(stats.shared_deliver_url);
@@ -86,11 +87,13 @@ export function ofDelivery(gateways) {
   const failing = occupied
     .flatMap((gateway) => (gateway.failure && !gateway.takesNoPushes ? [ofFailure(gateway, gateway.failure)] : []))
     .sort((one, other) => Number(other.level === 'bad') - Number(one.level === 'bad'));
-  const [next] = failing.slice(NAMED);
-  const title = `Pushes fail at ${count(failing.length - NAMED, 'more gateway')}`;
+
+  const [next] = failing.slice(NAMED_MAX);
+  const title = `Pushes fail at ${count(failing.length - NAMED_MAX, 'more gateway')}`;
   const rest = next && { level: next.level, title, text: 'The list of gateways has all of them.', path: ['gateways'] };
+
   const closed = occupied.filter(({ takesNoPushes }) => takesNoPushes);
-  return [...failing.slice(0, NAMED), ...(rest ? [rest] : []), ...ofClosed(closed), ...ofShared(gateways)];
+  return [...failing.slice(0, NAMED_MAX), ...(rest ? [rest] : []), ...ofClosed(closed), ...ofShared(gateways)];
 }
 
 /**
@@ -101,10 +104,9 @@ export function ofDelivery(gateways) {
 function ofFailure({ id, connections, carrier }, { pushes, status, age_ms: age, process }) {
   const isNow = age < NOW_MS;
   const from = plain(process);
-  const [kind, way] =
-    carrier === undefined
-      ? ['gateway', 'its peer address or its deliver_url']
-      : ['server', `its carrier ${plain(carrier)}`];
+  const kind = carrier === undefined ? 'gateway' : 'server';
+  const way = carrier === undefined ? 'its peer address or its deliver_url' : `its carrier ${plain(carrier)}`;
+
   return {
     level: isNow ? 'bad' : 'warn',
     effect: isNow ? 'Some users can’t be reached' : 'Some users may be out of reach',
@@ -126,12 +128,14 @@ function ofClosed(gateways) {
   if (!first) {
     return [];
   }
+
   const connections = gateways.reduce((sum, gateway) => sum + gateway.connections, 0);
   const failures = gateways.flatMap(({ failure }) => failure ?? []);
   const failed = failures.reduce((sum, { pushes }) => sum + pushes, 0);
   const isNow = failures.some(({ age_ms: age }) => age < NOW_MS);
   const names = listed(gateways.map(({ id }) => plain(id)));
   const isOne = gateways.length === 1;
+
   return [
     {
       level: isNow ? 'bad' : 'warn',
@@ -184,8 +188,10 @@ function ofShared(gateways) {
 export function ofOutages(stats, isStoreNamed) {
   const recent = stats.outages.filter(({ age_ms: age }) => age < OUTAGE_MS);
   const at = (/** @type {string} */ cause) => recent.filter((outage) => outage.cause === cause);
-  const [directory, store] = [at('directory'), at('message_store')];
+  const directory = at('directory');
+  const store = at('message_store');
   const names = (/** @type {typeof recent} */ outages) => listed(outages.map(({ process }) => plain(process)));
+
   const effect = 'Some pushes fail';
   /** @type {(Finding | false)[]} */
   const findings = [
@@ -226,9 +232,11 @@ export function ofOutages(stats, isStoreNamed) {
  */
 export function ofCounts(stats, isOutageNamed) {
   const inMinute = (/** @type {(keyof PushCounts)[]} */ ...results) => total(stats, results, NOW_MS);
-  const [missed, failed] = [inMinute('missed'), inMinute('failed', 'unavailable')];
+  const missed = inMinute('missed');
+  const failed = inMinute('failed', 'unavailable');
   const share = (/** @type {number} */ part) =>
     `${number(part)} of ${count(inMinute('delivered') + missed + failed, 'push', 'pushes')}`;
+
   /** @type {(Finding | false)[]} */
   const findings = [
     missed > MISSED_USUALLY &&
@@ -262,6 +270,7 @@ export function ofUnknown(stats, unreported) {
   if (stats instanceof Error) {
     return [{ level: 'warn', effect, title, text: sentence(stats.message) }];
   }
+
   const names = listed(unreported.map(plain));
   const text = `No report came from ${names}, so this page does not see the pushes that services send there.`;
   const remedy = `Upgrade ${names} to the release of this console. If that is done, check the network path there.`;

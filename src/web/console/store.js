@@ -62,6 +62,7 @@ export function storeFacts(store) {
   if (store.engine === null) {
     return 'The first rule chooses the message store.';
   }
+
   const { state = 'unknown', node, in_use: isInUse } = store;
   const place = node === null ? 'The message store is Redis.' : `The message store is on directory node ${node}.`;
   const used = room(store);
@@ -91,11 +92,13 @@ export function ofStore(store) {
   if (store === null || store.engine === null || store.in_use === false) {
     return [];
   }
+
   const { state = 'unknown', node, message = '', bytes = 0, bytes_max: max = Infinity } = store;
   const name = `The message store ${node === null ? 'in Redis' : `on node ${node}`}`;
   if (state !== 'ready') {
     return [{ ...STATES[state], title: `${name} ${STATES[state].title}`, text: sentence(message) }];
   }
+
   const remedy = 'Give it more room, or lower the limits of the message rules.';
   const text = `The store has ${room(store)}.`;
   return bytes > NEARLY_FULL * max ? [{ level: 'warn', title: `${name} is nearly full`, text, remedy }] : [];

@@ -36,6 +36,7 @@ export function table({ caption, columns, key, empty, limit = ROWS }) {
   const problem = h('div');
   const parts = [h('caption', {}, caption), h('thead', { role: 'rowgroup' }, h('tr', { role: 'row' }, head)), body];
   const element = h('div', { class: 'table' }, h('table', { role: 'table' }, parts), note, problem, more);
+
   /** @type {Map<string, HTMLTableRowElement>} */
   let present = new Map();
   /** @type {T[]} */
@@ -60,9 +61,15 @@ export function table({ caption, columns, key, empty, limit = ROWS }) {
   function show(rows, without = empty) {
     all = rows;
     fill(problem);
+
     const shown = rows.slice(0, limit);
     const next = new Map(shown.map((row) => [String(key(row)), row]));
-    present.forEach((element, id) => next.has(id) || element.remove());
+    for (const [id, element] of present) {
+      if (!next.has(id)) {
+        element.remove();
+      }
+    }
+
     /** @type {typeof present} */
     const placed = new Map();
     let before = body.firstElementChild;
@@ -77,6 +84,7 @@ export function table({ caption, columns, key, empty, limit = ROWS }) {
       placed.set(id, element);
     }
     present = placed;
+
     note.textContent = without;
     note.hidden = rows.length > 0;
     more.hidden = rows.length <= limit;
@@ -120,6 +128,7 @@ export function pages(options, read) {
       for (let left = EMPTY_PAGES; page.rows.length === 0 && page.next !== null && left > 0; left -= 1) {
         page = await read(page.next);
       }
+
       rows = [...rows, ...page.rows];
       cursor = page.next ?? '';
       show(rows, page.next === null ? options.empty : 'Nothing so far. More remains to be searched.');

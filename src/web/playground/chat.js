@@ -5,7 +5,7 @@ import { confirmedBy, DEVICE, send } from './live.js';
 import { Switchboard } from './switchboard.js';
 
 /** @import { Delivery } from './live.js' */
-/** @import { Fate } from './traffic.js' */
+/** @import { Outcome } from './traffic.js' */
 
 /**
  * @typedef {object} Arrival new connection of a chat, as the library reports it
@@ -51,6 +51,7 @@ function result(delivery, name) {
   const [gateway] = confirmedBy(delivery);
   if (gateway) return `delivered through ${gateway} in ${duration(at - asked)}${answer.stale ? ', stale' : ''}`;
   if (answer.outcome === 'accepted') return `waits for ${name} to resume`;
+
   if (!answer.error) return `${name} did not confirm it`;
   if (answer.error.code === 'offline') return `${name} is offline, as of revision ${String(answer.as_of_revision)}`;
   return `unknown: ${answer.error.message}`;
@@ -87,6 +88,7 @@ export class Chat {
     this.user = user;
     this.#other = other;
     this.#draw(user);
+
     this.#client = new Switchboard(urls, { user, meta: { name: nameOf(user) }, ...OPTIONS });
     this.#followConnection(user, events.connected);
     this.#followPresence();
@@ -116,6 +118,7 @@ export class Chat {
   async say(text) {
     const note = create('small', {}, 'sending');
     this.#add('ours', text, note);
+
     try {
       const delivery = await send(this.#other, { text });
       setText(note, result(delivery, nameOf(this.#other)));
@@ -129,13 +132,13 @@ export class Chat {
 
   /**
    * Shows the numbered messages to this user: their count, and a square for each of the latest.
-   * @param {{ arrived: number, fates: Fate[] }} numbered
+   * @param {{ arrived: number, outcomes: Outcome[] }} numbered
    */
-  drawNumbered({ arrived, fates }) {
-    const first = Math.max(0, Math.ceil((fates.length - SQUARES) / ROWS) * ROWS);
+  drawNumbered({ arrived, outcomes }) {
+    const first = Math.max(0, Math.ceil((outcomes.length - SQUARES) / ROWS) * ROWS);
     for (const [i, square] of this.#squares.entries()) {
-      const fate = fates[first + i] ?? '';
-      if (square.className !== fate) square.className = fate;
+      const outcome = outcomes[first + i] ?? '';
+      if (square.className !== outcome) square.className = outcome;
     }
     setText(this.#count, `Numbered messages: ${String(arrived)} arrived`);
   }
@@ -155,8 +158,10 @@ export class Chat {
       if (text) void this.say(text);
       input.value = '';
     });
+
     this.#log.setAttribute('aria-label', `Messages of ${nameOf(user)}`);
     new ResizeObserver(() => (this.#log.scrollTop = this.#log.scrollHeight)).observe(this.#log);
+
     const title = create('h2', { id: `${user}-title` }, `${nameOf(user)}’s chat`);
     const header = create('header', {}, title, this.#status);
     const strip = create('div', { class: 'strip' }, ...this.#squares);
@@ -173,6 +178,7 @@ export class Chat {
       const former = this.#latest?.gateway;
       this.#latest = { user, connection, gateway, revision, former, missed, isByPage: this.#isByPage };
       this.#isByPage = false;
+
       setState(this.#status, 'connected', `on ${gateway}`);
       if (former && !(this.#latest.isByPage && former === gateway)) this.#add('event', reconnection(this.#latest));
       connected(this.#latest);
@@ -193,6 +199,7 @@ export class Chat {
       setText(this.#presence, isKnown ? `${nameOf(this.#other)} is ${isHere ? 'online' : 'offline'}` : '');
       this.#presence.classList.toggle('here', isHere);
     };
+
     lobby.on('members', show);
     lobby.on('presence', show);
     this.#client.on('connecting', show);

@@ -20,6 +20,7 @@ function setRows(body, rows) {
   const key = JSON.stringify(rows);
   if (body.dataset['rows'] === key) return;
   body.dataset['rows'] = key;
+
   /** @param {string[]} texts */
   const cells = (texts) => texts.map((text) => create('td', texts.length === 1 ? { colspan: '3' } : {}, text));
   body.replaceChildren(...rows.map((texts) => create('tr', {}, ...cells(texts))));
@@ -38,6 +39,7 @@ export function drawDirectory({ contents, lookup }) {
   setText(byId('question'), `To test lookups, this page asks for ${nameOf(lookup.user)}, a user without a chat:`);
   setText(byId('answer'), answerText(lookup));
   if (!contents) return;
+
   const rows = contents.connections.map(({ user, id, gateway }) => [user, id, gateway]);
   setRows(byId('connections'), rows.sort());
   byId('more').hidden = !contents.has_more;
@@ -54,6 +56,7 @@ export function drawRemoval(removal, now) {
     setRows(byId('removed'), []);
     return;
   }
+
   const rows = removal.entries.map(({ user, connection, gateway }) => [user ?? '', connection ?? '', gateway]);
   const seconds = String(Math.ceil(left / 1000));
   const comparison = `A registry with a 30 s timeout would list it ${seconds} s longer.`;

@@ -29,7 +29,7 @@ import { tally } from './traffic.js';
  * @typedef {object} Account
  * @property {string} cause
  * @property {Effect[]} effects
- * @property {string} [messages] fate of the numbered messages
+ * @property {string} [messages] outcome of the numbered messages
  * @property {Removal} [removal]
  */
 
@@ -48,20 +48,23 @@ function periodOf(action, { actions }, ends) {
 }
 
 /**
- * Fate of the messages from an action until shortly after its last effect; nothing before then.
+ * Outcome of the messages from an action until shortly after its last effect; nothing before then.
  * @param {Action} action
  * @param {Effect[]} effects
  * @param {Facts} facts
  */
 function messagesDuring(action, effects, facts) {
   if (!effects.length) return undefined;
+
   const last = Math.max(...effects.map(({ at }) => at));
   const next = facts.actions.find(({ at }) => at > last)?.at ?? Infinity;
   const end = Math.min(last + AFTERMATH, next);
   if (!facts.messages.some(({ delivery }) => delivery && delivery.asked >= end)) return undefined;
+
   const during = facts.messages.filter(({ delivery }) => delivery && delivery.at >= action.at && delivery.asked < end);
   if (!during.length) return undefined;
-  const figures = Object.entries(tally(during)).map(([fate, count]) => `${String(count)}\u00a0${fate}`);
+
+  const figures = Object.entries(tally(during)).map(([outcome, count]) => `${String(count)}\u00a0${outcome}`);
   return `Messages meanwhile: ${figures.join(', ')}.`;
 }
 
@@ -80,10 +83,12 @@ function gatewayCause({ action, id, was }) {
  */
 function sessionEnd(action, facts) {
   if (action.action !== 'kill' && action.action !== 'freeze') return undefined;
+
   const isDuring = periodOf(action, facts, (later) => later.id === action.id && later.action !== 'start');
   const changes = facts.changes.filter(({ gateway }) => gateway === action.id);
   const down = changes.find(({ type, at }) => type === 'gateway.down' && isDuring(at));
   if (!down) return undefined;
+
   const entries = changes.filter(({ type, revision }) => type === 'connection.closed' && revision === down.revision);
   const users = [...new Set(entries.map(({ user }) => nameOf(user ?? '')))].sort().join(' and ');
   const cause = down.reason === 'expired' ? 'The lease runs out' : 'The directory notices';
@@ -103,6 +108,7 @@ function sessionStart(action, facts) {
   const isDuring = periodOf(action, facts, (later) => later.id === id);
   const up = facts.changes.find(({ type, gateway, at }) => type === 'gateway.up' && gateway === id && isDuring(at));
   if (!up) return [];
+
   if (action.action === 'freeze') return [{ at: up.at, text: `${id} has woken up by itself, and has a new lease.` }];
   const isAwake = action.was === 'frozen';
   return [{ at: up.at, text: `${id} ${isAwake ? 'finds its lease over, and gets a new one' : 'has a new lease'}.` }];
@@ -138,6 +144,7 @@ function moves(action, { arrivals, changes, actions }) {
   return arrivals.flatMap((arrival) => {
     const opened = openings.findLast(({ connection }) => connection === arrival.connection);
     if (!opened || !arrival.former) return [];
+
     const cause = actions.findLast((earlier) => earlier.at <= opened.at && mayCause(earlier, arrival));
     return cause === action ? [{ at: opened.at, text: arrivalText(arrival) }] : [];
   });
@@ -149,7 +156,8 @@ function moves(action, { arrivals, changes, actions }) {
  * @returns {Account}
  */
 function ofGateway(action, facts) {
-  const [end, moved] = [sessionEnd(action, facts), moves(action, facts)];
+  const end = sessionEnd(action, facts);
+  const moved = moves(action, facts);
   return {
     cause: gatewayCause(action),
     effects: [...(end ? [end.effect] : []), ...sessionStart(action, facts), ...moved],
@@ -199,8 +207,10 @@ function afterNodeKill(action, facts, wasLeader) {
     ];
   }
   if (!wasLeader) return effectOf(exact, () => 'Lookups go on, and are exact.');
+
   const elected = looks.find(({ leader }) => leader && leader !== action.id);
   if (!elected) return [];
+
   // A lookup needs a leader, and can be seen before the leader is.
   const at = Math.min(elected.at, exact?.at ?? Infinity);
   const election = { at, text: `The others elect node ${String(elected.leader)}, in term ${String(elected.term)}.` };
@@ -235,6 +245,7 @@ function ofNode(action, facts) {
   if (action.action === 'start') {
     return { cause: `Node ${id} starts again. ${count}`, effects: afterNodeStart(action, facts) };
   }
+
   const wasLeader = facts.processes.findLast(({ at }) => at <= action.at)?.leader === id;
   const effects = afterNodeKill(action, facts, wasLeader);
   const cause = `Node ${id}${wasLeader ? ', the leader,' : ''} is killed. ${count}`;

@@ -100,6 +100,7 @@ async function post(path, body) {
   const headers = { 'Content-Type': 'application/json' };
   const response = await fetch(path, { method: 'POST', headers, body: JSON.stringify(body) });
   if (response.ok) return response;
+
   /** @type {unknown} */
   const answer = await response.json();
   throw new Error(/** @type {{ error: string }} */ (answer).error);

@@ -53,6 +53,7 @@ function open({ gateways }) {
     return;
   }
   if (urls.length === 1) tell(`This cluster has one gateway, so its clients can go nowhere else. ${ADVICE}`);
+
   /** @type {ChatEvents} */
   const events = {
     connected(arrival) {
@@ -72,6 +73,7 @@ function open({ gateways }) {
 async function spread() {
   const isDue = () => contents && areCrowded(chats, contents);
   if (isSpreading || !isDue()) return;
+
   isSpreading = true;
   await traffic.holdFor(async () => {
     if (isDue()) await chats[1]?.reconnect();
@@ -98,6 +100,7 @@ function link({ nodes, gateways }) {
 function show(item) {
   if (notice.textContent === SILENT) tell('');
   story.note(item);
+
   if (item.type === 'processes') {
     processes = item;
     link(item);
@@ -108,6 +111,7 @@ function show(item) {
     void spread();
     void greet();
   }
+
   if (processes) cards.draw(processes, contents);
 }
 

@@ -5,12 +5,12 @@ import { act } from './live.js';
 
 /** @import { ActionName, Contents, Process, Processes, Role, Session } from './live.js' */
 
-/** Label and explanation of each button. @type {Record<ActionName, [string, string]>} */
+/** @type {Record<ActionName, { label: string, title: string }>} */
 const BUTTONS = {
-  kill: ['Kill', 'End the process as a crash does: kill -9'],
-  freeze: ['Freeze', 'Stop the process without closing its sockets: kill -STOP'],
-  drain: ['Drain', 'Ask all clients to move to other gateways'],
-  start: ['Start', 'Start the process again, wake it up, or end the drain'],
+  kill: { label: 'Kill', title: 'End the process as a crash does: kill -9' },
+  freeze: { label: 'Freeze', title: 'Stop the process without closing its sockets: kill -STOP' },
+  drain: { label: 'Drain', title: 'Ask all clients to move to other gateways' },
+  start: { label: 'Start', title: 'Start the process again, wake it up, or end the drain' },
 };
 
 /** @type {Record<Role, ActionName[]>} */
@@ -76,9 +76,11 @@ class Card {
    * @param {(why: string) => void} report
    */
   constructor(role, id, report) {
-    const [kind, name] = role === 'nodes' ? ['node', `node ${id}`] : ['gateway', id];
+    const kind = role === 'nodes' ? 'node' : 'gateway';
+    const name = role === 'nodes' ? `node ${id}` : id;
+
     for (const action of ACTIONS[role]) {
-      const [label, title] = BUTTONS[action];
+      const { label, title } = BUTTONS[action];
       const button = create('button', { title, 'aria-label': `${label} ${name}` }, label);
       button.addEventListener('click', () => {
         if (button.getAttribute('aria-disabled') === 'true') return;
@@ -89,6 +91,7 @@ class Card {
       });
       this.#buttons.set(action, button);
     }
+
     this.lease.setAttribute('aria-label', `Lease of ${name}`);
     const header = create('header', {}, create('h3', {}, name), this.status);
     const details = create('div', { class: 'details' }, this.details, ...(role === 'gateways' ? [this.lease] : []));
@@ -103,6 +106,7 @@ class Card {
   show(condition, details) {
     setState(this.status, condition);
     setText(this.details, details.filter(Boolean).join(' · '));
+
     const enabled = ENABLED[condition] ?? ['kill'];
     // A button that really is disabled would lose the focus of the keyboard.
     for (const [action, button] of this.#buttons) {
@@ -130,6 +134,7 @@ export class Cards {
     /** @param {Process} process */
     const pid = ({ pid, state }) => (state === 'ended' ? 'no process' : `pid ${String(pid)}`);
     this.#sessions = contents?.sessions ?? this.#sessions;
+
     for (const gateway of processes.gateways) {
       const card = this.#card('gateways', gateway.id);
       const session = contents?.sessions.find(({ id }) => id === gateway.id);
@@ -138,6 +143,7 @@ export class Cards {
       card.lease.max = processes.lease_ms;
       card.lease.value = session?.lease_remaining_ms ?? 0;
     }
+
     for (const node of processes.nodes) {
       const condition = nodeCondition(node, processes);
       const term = condition === 'leader' && `term ${String(processes.term)}`;

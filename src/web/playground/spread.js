@@ -26,6 +26,7 @@ export function areCrowded(chats, { revision, sessions, ready }) {
   if (!first || first.gateway !== second?.gateway) return false;
   // An older reading may lack the failure that has brought them together.
   if (revision < Math.max(first.revision, second.revision)) return false;
+
   const open = sessions.filter(({ id, draining }) => !draining && ready.includes(id));
   return open.length > 1 && open.some(({ id }) => id === first.gateway);
 }

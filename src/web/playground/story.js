@@ -44,14 +44,17 @@ class Experiment {
 
   /** Changes only what differs, so that a screen reader repeats nothing. @param {Facts} facts */
   draw(facts) {
-    const { cause, effects, messages } = (this.account = accountOf(this.action, facts));
+    this.account = accountOf(this.action, facts);
+    const { cause, effects, messages } = this.account;
     const lines = effects.map(({ at, text }) => [duration(at - this.action.at), text]);
     if (messages) lines.push(['', messages]);
+
     setText(this.#title, cause);
     while (this.#list.children.length > lines.length) this.#list.lastElementChild?.remove();
     while (this.#list.children.length < lines.length) {
       this.#list.append(create('li', {}, create('b'), ' ', create('span')));
     }
+
     const texts = lines.flat();
     for (const [i, part] of [...this.#list.querySelectorAll('b, span')].entries()) setText(part, texts[i] ?? '');
   }
@@ -70,6 +73,7 @@ export class Story {
   note(item) {
     const facts = this.#facts;
     this.now = Math.max(this.now, item.at);
+
     if (item.type === 'action') this.#begin(item);
     else if (item.type === 'processes') facts.processes = withFact(facts.processes, item);
     else if (item.type === 'directory') facts.readings = withFact(facts.readings, item);
@@ -92,8 +96,12 @@ export class Story {
     for (const experiment of this.#experiments) {
       if (!experiment.account || this.now < experiment.action.at + OPEN_FOR) experiment.draw(facts);
     }
+
     const story = byId('story');
-    if (story.scrollHeight !== this.#height) story.scrollTop = this.#height = story.scrollHeight;
+    if (story.scrollHeight !== this.#height) {
+      this.#height = story.scrollHeight;
+      story.scrollTop = this.#height;
+    }
   }
 
   /** @param {Action} action */

@@ -22,16 +22,16 @@ const MESSAGES_MAX = 4000;
  * @property {number} undelivered messages that have not arrived, as their sender was told
  * @property {number} lost messages that have not arrived, although their sender was told so
  *
- * @typedef {keyof Tally} Fate
+ * @typedef {keyof Tally} Outcome
  */
 
 /**
- * Fate of a message; none while it is on its way. A client acknowledges a push after its listeners,
- * so a confirmed message has arrived before its result.
+ * Outcome of a message; none while it is on its way. A client acknowledges a push after its
+ * listeners, so a confirmed message has arrived before its result.
  * @param {Message} message
- * @returns {Fate | undefined}
+ * @returns {Outcome | undefined}
  */
-function fateOf({ hasArrived, delivery }) {
+function outcomeOf({ hasArrived, delivery }) {
   if (hasArrived) return 'arrived';
   if (delivery === undefined) return undefined;
   return delivery && confirmedBy(delivery).length ? 'lost' : 'undelivered';
@@ -44,7 +44,9 @@ function fateOf({ hasArrived, delivery }) {
  */
 export function tally(messages, before) {
   const sum = { arrived: 0, undelivered: 0, lost: 0, ...before };
-  for (const fate of messages.map(fateOf)) if (fate) sum[fate] += 1;
+  for (const outcome of messages.map(outcomeOf)) {
+    if (outcome) sum[outcome] += 1;
+  }
   return sum;
 }
 
@@ -65,7 +67,9 @@ export class Traffic {
     const talking = /** @type {HTMLInputElement} */ (byId('talking'));
     setInterval(() => {
       if (!talking.checked || document.hidden || this.#isHeld) return;
-      for (const user of users) if (!this.#sending.has(user)) this.#sending.set(user, this.#send(user));
+      for (const user of users) {
+        if (!this.#sending.has(user)) this.#sending.set(user, this.#send(user));
+      }
     }, PAUSE);
   }
 
@@ -92,10 +96,10 @@ export class Traffic {
     return [...this.#messages.values()];
   }
 
-  /** Arrivals at a user, and the fates of the remembered messages. @param {string} user */
+  /** Arrivals at a user, and the outcomes of the remembered messages. @param {string} user */
   sentTo(user) {
-    const fates = this.messages.flatMap((message) => (message.user === user ? (fateOf(message) ?? []) : []));
-    return { arrived: this.#arrived.get(user) ?? 0, fates };
+    const outcomes = this.messages.flatMap((message) => (message.user === user ? (outcomeOf(message) ?? []) : []));
+    return { arrived: this.#arrived.get(user) ?? 0, outcomes };
   }
 
   /** Shows the totals. */
@@ -110,9 +114,11 @@ export class Traffic {
   async #send(user) {
     /** @type {Message} */
     const message = { user, hasArrived: false };
-    const number = (this.#number += 1);
+    this.#number += 1;
+    const number = this.#number;
     this.#messages.set(number, message);
     this.#forget(number - MESSAGES_MAX);
+
     message.delivery = await send(user, { number }).catch(() => null);
     this.#sending.delete(user);
   }

@@ -44,6 +44,7 @@ function sections(document) {
       byTag.set(tag, [...(byTag.get(tag) ?? []), { method, path, operation }]);
     }
   }
+
   const source = h('a', { href: 'v1/openapi.json' }, 'OpenAPI document');
   const intro = h('p', { class: 'facts' }, `${document.info.title} ${document.info.version}: `, source);
   const filled = [...byTag].filter(([, routes]) => routes.length > 0);
@@ -73,6 +74,7 @@ function routeOf({ method, path, operation }, document) {
     h('span', { class: 'hint' }, summary),
   );
   const route = h('details', { class: 'route' }, head);
+
   const open = () => {
     const given = parameters.map((parameter) => resolve(parameter, document));
     const parts = h(
@@ -95,6 +97,7 @@ function routeOf({ method, path, operation }, document) {
     );
     route.append(parts);
   };
+
   // The schemas of all routes together would make the page slow.
   route.addEventListener('toggle', open, { once: true });
   return route;
@@ -141,6 +144,7 @@ function resolve(value, document) {
   if (steps === null) {
     return value;
   }
+
   const names = steps.map((step) => decodeURIComponent(step).replaceAll('~1', '/').replaceAll('~0', '~'));
   return names.reduce((/** @type {any} */ at, step) => at?.[step], document) ?? {};
 }
@@ -156,6 +160,7 @@ function typeOf(schema, document) {
   if (schema.enum) {
     return schema.enum.map((value) => JSON.stringify(value)).join(' or ');
   }
+
   const types = [schema.type ?? []].flat();
   const item =
     schema.items && types.includes('array') ? ` of ${typeOf(resolve(schema.items, document), document)}` : '';
@@ -183,6 +188,7 @@ function schemaOf(given, document, depth) {
       isRequired: part.required?.includes(id),
     })),
   );
+
   const inner =
     schema.items ?? (typeof schema.additionalProperties === 'object' ? schema.additionalProperties : undefined);
   if (depth === 0 || (fields.length === 0 && inner === undefined)) {
@@ -191,6 +197,7 @@ function schemaOf(given, document, depth) {
   if (fields.length === 0 && inner !== undefined) {
     return schemaOf(inner, document, depth - 1);
   }
+
   return h(
     'dl',
     { class: 'schema' },

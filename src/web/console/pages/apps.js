@@ -33,6 +33,7 @@ export function page({ signal }) {
   const loads = new Map();
   /** @type {App[]} */
   let all = [];
+
   const apps = table({
     caption: 'Apps',
     key: (/** @type {App} */ app) => `${app.id} ${app.revision}`,
@@ -90,6 +91,7 @@ export function page({ signal }) {
   }
 
   void refresh(fromMemory);
+
   const add = h(
     'button',
     { type: 'button', class: 'main', onclick: () => void after(create(show)) },

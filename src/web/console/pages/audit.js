@@ -9,9 +9,10 @@ import { pages } from '../table.js';
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ query, signal }) {
-  const [of, on] = [query.get('key') ?? '', query.get('user') ?? ''];
-  const key = h('input', { id: 'key-name', value: of, autocomplete: 'off' });
-  const user = h('input', { id: 'user', value: on, autocomplete: 'off', spellcheck: 'false' });
+  const keyName = query.get('key') ?? '';
+  const userId = query.get('user') ?? '';
+  const key = h('input', { id: 'key-name', value: keyName, autocomplete: 'off' });
+  const user = h('input', { id: 'user', value: userId, autocomplete: 'off', spellcheck: 'false' });
   const filter = h(
     'form',
     { class: 'filters', onsubmit: apply },
@@ -19,6 +20,7 @@ export function page({ query, signal }) {
     field('Affected user', user),
     h('button', {}, 'Filter'),
   );
+
   /** @param {Event} event */
   function apply(event) {
     event.preventDefault();
@@ -27,6 +29,7 @@ export function page({ query, signal }) {
       ...(user.value && { user: user.value }),
     });
   }
+
   const log = pages(
     {
       caption: 'Audit log, the newest entries first',
@@ -46,8 +49,8 @@ export function page({ query, signal }) {
       const search = new URLSearchParams({
         limit: '100',
         ...(cursor && { cursor }),
-        ...(of && { key: of }),
-        ...(on && { user: on }),
+        ...(keyName && { key: keyName }),
+        ...(userId && { user: userId }),
       });
       const { body } = /** @type {{ body: { entries: Entry[], next_cursor: string | null } }} */ (
         await cached(`v1/audit?${search}`, signal)
@@ -55,6 +58,7 @@ export function page({ query, signal }) {
       return { rows: body.entries, next: body.next_cursor };
     },
   );
+
   return { title: 'Audit log', content: [filter, log.element] };
 }
 
@@ -63,6 +67,7 @@ function target({ action, app, target }) {
   if (app !== undefined && app !== selected.get()) {
     return name(`${app}/${target}`);
   }
+
   const [kind] = action.split('.');
   const page = kind === 'user' ? 'users' : kind === 'gateway' ? 'gateways' : null;
   return page === null ? name(target) : link([page, target], name(target));

@@ -16,12 +16,19 @@ export function page({ signal }) {
     field('User id', user),
     h('button', { class: 'main' }, 'Ban …'),
   );
-  const after = async (/** @type {Promise<boolean>} */ done) => (await done) && bans.reload();
+
+  const after = async (/** @type {Promise<boolean>} */ done) => {
+    if (await done) {
+      await bans.reload();
+    }
+  };
+
   /** @param {Event} event */
   function ban(event) {
     event.preventDefault();
     void after(askBan(user.value, null));
   }
+
   const lift = (/** @type {Ban} */ row) =>
     h(
       'button',
@@ -32,6 +39,7 @@ export function page({ signal }) {
       },
       'Lift',
     );
+
   const bans = pages(
     {
       caption: 'Banned users',
@@ -52,5 +60,6 @@ export function page({ signal }) {
       return { rows: body.bans, next: body.next_cursor };
     },
   );
+
   return { title: 'Bans', content: [form, bans.element] };
 }

@@ -59,6 +59,7 @@ export function changeColumns(without = []) {
 export function page({ query, signal }) {
   const prefix = query.get('prefix') ?? '';
   const kind = query.get('kind') ?? 'all';
+
   const status = h('p', { class: 'facts', role: 'status' }, 'Connecting …');
   const changes = table({
     caption: 'Changes',
@@ -67,11 +68,13 @@ export function page({ query, signal }) {
     columns: changeColumns(),
   });
   changes.show([]);
+
   const filters = filterForm(prefix, kind);
   if (!reachesAll() && prefix === '') {
     const why = `${reach()} Enter a prefix that all of these users have.`;
     return { title: 'Changes', content: [filters, h('p', { class: 'notice' }, why)] };
   }
+
   const stop = new AbortController();
   const reading = AbortSignal.any([signal, stop.signal]);
   const again = () => window.dispatchEvent(new HashChangeEvent('hashchange'));
@@ -80,6 +83,7 @@ export function page({ query, signal }) {
     { type: 'button', onclick: () => (stop.signal.aborted ? again() : halt('Paused.')) },
     'Pause',
   );
+
   /** @type {Change[]} */
   let rows = [];
   let inSecond = { since: performance.now(), count: 0 };
@@ -104,11 +108,13 @@ export function page({ query, signal }) {
       rows = [change, ...rows.slice(0, SHOWN - 1)];
       inSecond.count += 1;
     }
+
     if (performance.now() - inSecond.since > 1000) {
       inSecond = { since: performance.now(), count: 0 };
     } else if (inSecond.count > RATE) {
       halt(`Paused: there are more than ${number(RATE)} changes per second. Choose fewer of them.`);
     }
+
     drawing ??= setTimeout(draw, DRAW_MS);
   }
 
@@ -116,6 +122,7 @@ export function page({ query, signal }) {
   const onState = (/** @type {string | null} */ problem) =>
     fill(status, problem ?? 'Connected: new changes appear at the top.');
   void follow({ ...(types && { types }), ...(prefix && { prefix }) }, reading, { onChange, onState });
+
   return { title: 'Changes', content: [filters, h('div', { class: 'buttons' }, pause, status), changes.element] };
 }
 

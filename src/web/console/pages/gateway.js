@@ -7,7 +7,7 @@ import { count, number, time } from '../format.js';
 import { byKind, lossInWords, stateOf } from '../health.js';
 import { repeat } from '../live.js';
 import { followGateways } from '../losses.js';
-import { findingList, mark } from '../marks.js';
+import { findingList, mark, stateMark } from '../marks.js';
 import { ofDelivery, readPushes } from '../pushes.js';
 import { table } from '../table.js';
 import { eventItem, gatewayRows, lease } from './gateways.js';
@@ -30,6 +30,7 @@ export function page({ names: [id = ''], signal }) {
   const events = h('ol', { class: 'events' });
   const connections = connectionList({ gateway: id }, 'It has no connections.', signal);
   const served = h('section', { hidden: true }, h('h2', {}, 'Connections'), connections.element);
+
   /** @type {Gateway[] | null} */
   let live = null;
   /** @type {import('../bodies.js').PushStats | Error | null} */
@@ -64,6 +65,7 @@ export function page({ names: [id = ''], signal }) {
     pushes = await readPushes(signal);
     show();
   });
+
   const onHistory = (/** @type {import('../losses.js').GatewayHistory} */ history) => {
     losses = history.losses;
     loss.show(losses.find(({ census }) => census?.missing.length) ?? losses[0]);
@@ -71,6 +73,7 @@ export function page({ names: [id = ''], signal }) {
     show();
   };
   followGateways(signal, onHistory, { only: id });
+
   const latest = h('section', {}, h('h2', {}, 'Latest events'), events);
   return { title: id, content: [facts, findings, actions, loss.element, served, latest] };
 }
@@ -85,10 +88,12 @@ function details(gateway, all) {
   if (!gateway) {
     return [fact('State', mark('warn', 'does not run'))];
   }
-  const state = [fact('State', mark(...stateOf(gateway))), fact('Lease', lease(gateway))];
+
+  const state = [fact('State', stateMark(stateOf(gateway))), fact('Lease', lease(gateway))];
   if (gateway.lostAt !== undefined) {
     return state;
   }
+
   const { id, url, api, carrier } = gateway;
   const connections = fact('Connections', number(gateway.connections));
   const address = fact('Address for clients', url === null ? 'none' : name(url));
@@ -96,6 +101,7 @@ function details(gateway, all) {
     const kind = [fact('Kind', 'server of your own'), fact('Carrier', link(['gateways', carrier], name(carrier)))];
     return [...state, connections, ...kind, url !== null && address];
   }
+
   const servers = carriedBy(id, all);
   const carried = servers > 0 && fact('Carries', `${count(servers, 'server')} of your own`);
   return [...state, connections, carried, address, fact('API', api === undefined ? 'none' : name(api))];
@@ -113,7 +119,8 @@ function carriedBy(id, all) {
 
 /** Section about a loss of the gateway, with the users who have not come back. */
 function lossSection() {
-  const [heading, facts] = [h('h2'), h('p', { class: 'facts' })];
+  const heading = h('h2');
+  const facts = h('p', { class: 'facts' });
   const missing = table({
     caption: 'Users who have not come back',
     key: (/** @type {string} */ user) => user,
@@ -133,6 +140,7 @@ function lossSection() {
       missing.element.hidden = !loss.census?.missing.length;
     }
   }
+
   return { element, show };
 }
 
@@ -188,6 +196,7 @@ function drain(id, all) {
   const where = `${destinations(others)}${newCarriers(carriedBy(id, all), others)}`;
   const rate = h('input', { id: 'rate', name: 'rate', type: 'number', min: 0, value: 500, required: true });
   const deadline = h('input', { id: 'deadline', name: 'deadline', type: 'number', min: 1, value: 60, required: true });
+
   return confirm({
     title: `Drain ${short(id)}?`,
     effect: [
@@ -216,6 +225,7 @@ function destinations(others) {
     const why = closed === 0 ? 'accepts clients' : 'has an address for clients';
     return `No other gateway ${why}, so they lose their connections.`;
   }
+
   const rest = `${count(closed, 'gateway')} without an address for clients ${closed === 1 ? 'gets' : 'get'} none.`;
   return `They move to ${count(open, 'other gateway')} and miss no message.${closed === 0 ? '' : ` ${rest}`}`;
 }

@@ -5,7 +5,7 @@ import { ago, count, duration, number, time } from '../format.js';
 import { byKind, silence, stateOf } from '../health.js';
 import { repeat } from '../live.js';
 import { followGateways } from '../losses.js';
-import { mark } from '../marks.js';
+import { stateMark } from '../marks.js';
 import { readPushes, withDelivery } from '../pushes.js';
 import { table } from '../table.js';
 
@@ -40,7 +40,7 @@ export function gatewayTable() {
     empty: 'No gateway is registered.',
     columns: [
       { title: 'Gateway', kind: 'wide', cell: nameCell },
-      { title: 'State', narrow: 'bare', cell: (gateway) => mark(...stateOf(gateway)) },
+      { title: 'State', narrow: 'bare', cell: (gateway) => stateMark(stateOf(gateway)) },
       { title: 'Connections', kind: 'number', cell: (row) => number(row.lostAt ? null : row.connections) },
       { title: 'Lease', narrow: 'hidden', cell: lease },
     ],
@@ -75,9 +75,10 @@ function countOf(all) {
 export function gatewayRows(live, pushes, losses) {
   const lost = losses.filter(({ isBack }) => !isBack).map(lostRow);
   const gateways = [...new Map([...lost, ...withDelivery(live, pushes)].map((row) => [row.id, row])).values()];
+
   const rank = { bad: 0, warn: 1, good: 2 };
-  const of = (/** @type {Gateway} */ gateway) => rank[stateOf(gateway)[0]];
-  return gateways.toSorted((a, b) => of(a) - of(b) || BY_NAME.compare(a.id, b.id));
+  const rankOf = (/** @type {Gateway} */ gateway) => rank[stateOf(gateway).level];
+  return gateways.toSorted((a, b) => rankOf(a) - rankOf(b) || BY_NAME.compare(a.id, b.id));
 }
 
 /**
@@ -140,6 +141,7 @@ export function page({ signal }) {
   const filter = h('input', { id: 'filter', type: 'search', autocomplete: 'off', spellcheck: 'false', oninput: show });
   const choice = STATES.map((value) => h('option', { value }, value));
   const state = h('select', { id: 'state', onchange: show }, choice);
+
   /** @type {Gateway[] | null} */
   let live = null;
   /** @type {PushStats | Error | null} */
@@ -149,7 +151,7 @@ export function page({ signal }) {
 
   function show() {
     const isWanted = (/** @type {Gateway} */ gateway) =>
-      gateway.id.includes(filter.value) && (state.value === 'all' || stateOf(gateway)[1] === state.value);
+      gateway.id.includes(filter.value) && (state.value === 'all' || stateOf(gateway).text === state.value);
     if (live) {
       gateways.show(gatewayRows(live, pushes, losses).filter(isWanted));
     }
@@ -172,11 +174,13 @@ export function page({ signal }) {
     pushes = await readPushes(signal);
     show();
   });
+
   const onHistory = (/** @type {import('../losses.js').GatewayHistory} */ history) => {
     losses = history.losses;
     show();
   };
   followGateways(signal, onHistory, { counts: false });
+
   const filters = h('div', { class: 'filters' }, field('Name contains', filter), field('State', state));
   return { title: 'Gateways', content: [filters, facts, gateways.element] };
 }

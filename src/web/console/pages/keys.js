@@ -52,16 +52,24 @@ export function page({ signal }) {
     }
   }
 
+  /** @param {Promise<boolean>} done */
+  async function after(done) {
+    if (await done) {
+      await refresh();
+    }
+  }
+
   /** @param {Key} key */
   function revokeButton(key) {
     const id = fullName(key);
-    const ask = () => void revoke(key).then((isDone) => (isDone ? refresh() : undefined));
+    const ask = () => void after(revoke(key));
     return h('button', { type: 'button', onclick: ask, 'aria-label': `Revoke ${plain(id)}` }, 'Revoke');
   }
 
   const show = (/** @type {string} */ text) => made.replaceChildren(secret('The new key', text));
-  const ask = () => void create(show).then((isDone) => (isDone ? refresh() : undefined));
+  const ask = () => void after(create(show));
   void refresh();
+
   const policy = POLICIES[keyPolicy()];
   const add = h('button', { type: 'button', class: 'main', onclick: ask }, 'Create a key …');
   return { title: 'Keys', content: [policy && h('p', { class: 'notice warn' }, policy), add, made, keys.element] };
@@ -88,12 +96,14 @@ function create(show) {
     autocomplete: 'off',
     spellcheck: 'false',
   });
+
   const fields = [
     field('Name', id),
     h('fieldset', {}, h('legend', {}, 'Roles'), roles),
     field('Valid for (optional)', ttl, 'Such as 12h or 90d; without it the key has no end'),
     field('Users (optional)', users, 'Patterns separated by spaces; without any the key reaches everybody'),
   ];
+
   return confirm({
     title: 'Create a key',
     effect: ['A service or a person with the key has its rights at once.'],

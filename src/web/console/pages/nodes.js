@@ -8,7 +8,7 @@ import { ofDirectory, stateOfNode } from '../health.js';
 import { repeat } from '../live.js';
 import { followStore, storeFacts } from '../store.js';
 import { table } from '../table.js';
-import { findingList, mark } from '../marks.js';
+import { findingList, stateMark } from '../marks.js';
 
 /** @typedef {import('../bodies.js').Cluster} Cluster */
 /** @typedef {import('../bodies.js').Member} Member */
@@ -26,7 +26,7 @@ export function nodeTable(more = []) {
     empty: 'This process knows no directory node.',
     columns: [
       { title: 'Node', cell: (member) => `node ${member.id}` },
-      { title: 'State', narrow: 'bare', cell: (member) => mark(...stateOfNode(member)) },
+      { title: 'State', narrow: 'bare', cell: (member) => stateMark(stateOfNode(member)) },
       { title: 'Role', narrow: 'bare', cell: (member) => member.role },
       {
         title: 'Lag',
@@ -49,6 +49,7 @@ export function page({ signal }) {
   };
   const act = { title: 'Action', kind: /** @type {const} */ ('action'), cell: transfer };
   const nodes = nodeTable(isAdmin ? [applied, act] : [applied]);
+
   const facts = h('p', { class: 'facts' }, 'Loading …');
   const storeLine = h('p', { class: 'facts' });
   const findings = h('ul', { class: 'findings' });
@@ -71,6 +72,7 @@ export function page({ signal }) {
       }
     }
   });
+
   return { title: 'Directory nodes', content: [findings, facts, nodes.element, storeLine] };
 }
 
@@ -97,6 +99,7 @@ async function withApplied(member, signal) {
   if (member.applied !== null || member.state === 'unknown') {
     return member;
   }
+
   const limited = AbortSignal.any([signal, AbortSignal.timeout(APPLIED_WITHIN_MS)]);
   const own = /** @type {Cluster | null} */ (
     await get(`v1/cluster?directory_node=${member.id}`, limited).catch(() => null)
@@ -109,6 +112,7 @@ function transfer({ id, state }) {
   if (state !== 'follower') {
     return null;
   }
+
   const effect = ['Registrations pause for some tens of milliseconds. No connection ends.'];
   const run = async () => {
     await change('POST', path`v1/cluster/transfer-leader`, { to: id });

@@ -38,6 +38,7 @@ export function page({ signal }) {
   const storeLine = h('p', { class: 'facts' }, 'Loading …');
   const gateways = gatewayTable();
   const events = h('ol', { class: 'events' });
+
   /** @type {import('../losses.js').GatewayHistory} */
   let history = { events: [], losses: [], isCurrent: false };
   /** @type {import('../bodies.js').PushStats | Error | null} */
@@ -59,6 +60,7 @@ export function page({ signal }) {
       if (body) {
         fill(totals, tiles(body));
       }
+
       const unreported = health.unreported({ cluster, stats: body }, pushes);
       const now = { cluster, stats: body, ageMs, unreported, ...process };
       seen = health.settled(now, last);
@@ -77,9 +79,11 @@ export function page({ signal }) {
     if (last?.stats) {
       gateways.show(gatewayRows(health.gatewaysOf(last), pushes, history.losses).slice(0, GATEWAYS));
     }
+
     if (seen && last) {
       const found = health.judge(seen, pushes, store, history.isCurrent ? history.losses : [], webhooks);
       const { level, text } = health.verdict(found, reachesAll() ? 'Everybody can be reached' : 'The directory works');
+
       // Bad news need no confirmation by the other sources.
       const isSure = level === 'bad' || (store !== null && (!reachesAll() || (pushes !== null && history.isCurrent)));
       // Headline and cards wait until the next snapshots show why a report is missing.
@@ -97,6 +101,7 @@ export function page({ signal }) {
     fill(storeLine, storeFacts(now));
     judge();
   });
+
   const directory = [part('Directory nodes', nodes.element), part('Message store', storeLine)];
   if (!reachesAll()) {
     const why = h(
@@ -106,6 +111,7 @@ export function page({ signal }) {
     );
     return { title: 'Overview', content: [verdict, findings, why, ...directory] };
   }
+
   followGateways(signal, (now) => {
     history = now;
     judge();
@@ -120,6 +126,7 @@ export function page({ signal }) {
     webhooks = can('control') ? health.ofWebhooks(await failing(signal)) : [];
     judge();
   });
+
   const all = link(['gateways'], 'All gateways');
   const content = [verdict, findings, totals, part('Pushes', rates), part('Gateways', gateways.element, all)];
   return { title: 'Overview', content: [...content, ...directory, part('Latest events', events)] };

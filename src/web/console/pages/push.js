@@ -13,7 +13,7 @@ import { table } from '../table.js';
 /** @typedef {import('../bodies.js').Push} Push */
 /** @typedef {import('../bodies.js').PushResult} Result */
 /** @typedef {'user' | 'topic' | 'everybody'} Kind */
-/** @typedef {(kind: 'user' | 'connection', id: string) => void} Aim */
+/** @typedef {(kind: 'user' | 'connection', id: string) => void} SetReceiver */
 
 /** Meaning of each result, in the words of docs/reference/http-api.md. */
 const MEANINGS = {
@@ -63,6 +63,7 @@ export function page({ query, signal }) {
     h('option', { value: 'true' }, 'yes'),
     h('option', { value: 'false' }, 'no'),
   );
+
   const storing = field('Store the message', store);
   const to = field('Name', target);
   const result = h('div', { role: 'status' });
@@ -78,7 +79,8 @@ export function page({ query, signal }) {
   const form = h('form', { class: 'stack', onsubmit: submit }, fields, h('div', { class: 'buttons' }, go));
 
   function choose() {
-    to.hidden = storing.hidden = kind.value === 'everybody';
+    to.hidden = kind.value === 'everybody';
+    storing.hidden = to.hidden;
     target.required = !to.hidden;
   }
 
@@ -86,6 +88,7 @@ export function page({ query, signal }) {
   async function submit(submitted) {
     submitted.preventDefault();
     go.disabled = true;
+
     try {
       const choice = storing.hidden || store.value === '' ? {} : { store: store.value === 'true' };
       const body = { event: event.value, data: parsed(data.value), ack: ack.value, ...choice };
@@ -132,8 +135,10 @@ async function push(kind, target, body) {
   if (kind === 'topic') {
     return change('POST', path`v1/topics/${target}/push`, body);
   }
+
   const all = can('read') ? /** @type {{ connections: number }} */ ((await cached('v1/stats')).body).connections : null;
   const to = all === null ? 'every connected client' : count(all, 'client');
+
   /** @type {Push | null} */
   let answer = null;
   await confirm({
@@ -165,6 +170,7 @@ function outcome({ outcome: all, delivered, failed, queued = 0, results = [], po
     failed > 0 && `${number(failed)} not reached`,
     queued > 0 && `${number(queued)} waiting`,
   ];
+
   const rows = table({
     caption: 'Connections',
     key: (/** @type {Result} */ row) => row.connection,
@@ -183,6 +189,7 @@ function outcome({ outcome: all, delivered, failed, queued = 0, results = [], po
     ],
   });
   rows.show(results);
+
   return [
     h(
       'p',
@@ -216,7 +223,7 @@ function gatewayName(gateway) {
 
 /** @type {import('../app.js').PageFunction} */
 export function callPage({ query, signal }) {
-  const { fields, aim, request } = callFields();
+  const { fields, setReceiver, request } = callFields();
   const result = h('div', { role: 'status' });
   const go = h('button', { type: 'submit', class: 'main' }, 'Call');
   const giveUp = h('button', { type: 'button', hidden: true, onclick: () => waiting.abort() }, 'Give up');
@@ -229,12 +236,14 @@ export function callPage({ query, signal }) {
     try {
       const { route, body } = request();
       waiting = new AbortController();
-      [go.disabled, giveUp.hidden] = [true, false];
+      go.disabled = true;
+      giveUp.hidden = false;
       fill(result, h('p', { class: 'state' }, 'Waiting for the answer …'));
-      fill(result, await call(route, body, AbortSignal.any([signal, waiting.signal]), aim));
+      fill(result, await call(route, body, AbortSignal.any([signal, waiting.signal]), setReceiver));
     } catch (error) {
       fill(result, failure(error));
     }
+
     go.disabled = false;
     if (document.activeElement === giveUp) {
       go.focus();
@@ -243,11 +252,11 @@ export function callPage({ query, signal }) {
   }
 
   const connection = query.get('connection');
-  aim(connection === null ? 'user' : 'connection', connection ?? query.get('user') ?? '');
-  return { title: 'Call', content: [form, result, testClient(signal, (user) => aim('user', user))] };
+  setReceiver(connection === null ? 'user' : 'connection', connection ?? query.get('user') ?? '');
+  return { title: 'Call', content: [form, result, testClient(signal, (user) => setReceiver('user', user))] };
 }
 
-/** Inputs of a call. `aim` sets the receiver, and `request` reads all inputs. */
+/** Inputs of a call. `request` reads all of them. */
 function callFields() {
   const text = { autocomplete: 'off', spellcheck: 'false' };
   const seconds = { type: 'number', step: 'any', max: CALL_SECONDS_MAX, required: true };
@@ -259,6 +268,7 @@ function callFields() {
   const devices = h('input', { id: 'devices', ...text });
   const wait = h('input', { id: 'wait', value: 0, min: 0, ...seconds });
   const timeout = h('input', { id: 'timeout', value: 30, min: 0.001, ...seconds });
+
   const ofUser = [
     field('Devices (optional)', devices, 'Separated by commas. Exactly one connection must match'),
     field('Wait for a connection (seconds)', wait),
@@ -266,12 +276,15 @@ function callFields() {
 
   function choose() {
     wait.disabled = kind.value !== 'user';
-    ofUser.forEach((one) => (one.hidden = wait.disabled));
+    for (const one of ofUser) {
+      one.hidden = wait.disabled;
+    }
   }
 
-  /** @type {Aim} */
-  function aim(to, id) {
-    [kind.value, target.value] = [to, id];
+  /** @type {SetReceiver} */
+  function setReceiver(to, id) {
+    kind.value = to;
+    target.value = id;
     choose();
   }
 
@@ -281,6 +294,7 @@ function callFields() {
     if (kind.value !== 'user') {
       return { route: path`v1/connections/${target.value.trim()}/call`, body };
     }
+
     const names = devices.value.split(',').flatMap((device) => device.trim() || []);
     return { route: path`v1/users/${target.value}/call`, body: { ...body, devices: names, wait_ms: ms(wait) } };
   }
@@ -293,7 +307,7 @@ function callFields() {
     ...ofUser,
     field('Wait for the answer (seconds)', timeout),
   ];
-  return { fields, aim, request };
+  return { fields, setReceiver, request };
 }
 
 /**
@@ -302,17 +316,18 @@ function callFields() {
  * @param {string} route
  * @param {object} body
  * @param {AbortSignal} signal gives the call up
- * @param {Aim} aim
+ * @param {SetReceiver} setReceiver
  */
-async function call(route, body, signal, aim) {
+async function call(route, body, signal, setReceiver) {
   const began = performance.now();
   const elapsed = () => `${number(Math.round(performance.now() - began))} ms`;
+
   try {
     const response = await send('POST', route, { body, signal });
     return answered(parseExactly(await response.text()), elapsed());
   } catch (error) {
     if (!signal.aborted) {
-      return unanswered(error, elapsed(), aim);
+      return unanswered(error, elapsed(), setReceiver);
     }
     return [
       h('p', { class: 'state' }, mark('warn', 'given up'), ` after ${elapsed()}`),
@@ -338,14 +353,15 @@ function answered({ reply, error, connection, gateway }, elapsed) {
 /**
  * @param {unknown} error
  * @param {string} elapsed
- * @param {Aim} aim
+ * @param {SetReceiver} setReceiver
  */
-function unanswered(error, elapsed, aim) {
+function unanswered(error, elapsed, setReceiver) {
   const { status, body } = error instanceof ApiError ? error : { status: 0, body: {} };
   const { error: { applied } = {}, reason, connections = [] } = /** @type {CallRefusal} */ (body);
   // Without a word of the API, a lost response or the 5xx of a proxy says nothing about the call.
   const isRefused = applied === undefined ? status >= 400 && status < 500 : applied === 'no';
   const word = isRefused ? mark('bad', 'not carried out') : mark('warn', 'outcome unknown');
+
   const rows = table({
     caption: 'Connections',
     key: (/** @type {(typeof connections)[number]} */ row) => row.connection,
@@ -356,11 +372,12 @@ function unanswered(error, elapsed, aim) {
         title: 'Connection',
         kind: 'action',
         cell: ({ connection }) =>
-          h('button', { type: 'button', onclick: () => aim('connection', connection) }, `Choose ${connection}`),
+          h('button', { type: 'button', onclick: () => setReceiver('connection', connection) }, `Choose ${connection}`),
       },
     ],
   });
   rows.show(connections);
+
   return [
     h('p', { class: 'state' }, word, ` after ${elapsed}`, reason && `: ${plain(reason.replaceAll('_', ' '))}`),
     h('p', { class: 'facts' }, plain(error instanceof Error ? error.message : String(error))),

@@ -48,7 +48,12 @@ export function page({ signal }) {
     }
   }
 
-  const after = (/** @type {Promise<boolean>} */ done) => void done.then((isDone) => (isDone ? refresh() : undefined));
+  /** @param {Promise<boolean>} done */
+  async function after(done) {
+    if (await done) {
+      await refresh();
+    }
+  }
 
   /** @param {string} id */
   function actions(id) {
@@ -64,6 +69,7 @@ export function page({ signal }) {
     fill(store, storeFacts(now));
     fill(findings, findingList(ofStore(now), false));
   });
+
   const create = () => after(edit(undefined, all));
   const add = h('button', { type: 'button', class: 'main', onclick: create }, 'Create a rule …');
   return { title: 'Message rules', content: [findings, store, add, rules.element] };
@@ -87,6 +93,7 @@ function edit(rule, existing) {
   const limits = LIMITS.map(([limit, label]) =>
     field(label, h('input', { id: limit, name: limit, type: 'number', value: rule?.[limit], placeholder: 'default' })),
   );
+
   return confirm({
     title: rule ? `Change the rule ${short(rule.name)}` : 'Create a rule',
     effect: ['Pushes to these topics are stored, and pushes to these users can be. The limits hold for each of them.'],
@@ -101,6 +108,7 @@ function edit(rule, existing) {
       if (!rule && existing.some((other) => other.name === id.value)) {
         throw new Error('A rule has this name already. Change that rule, or choose another name.');
       }
+
       const [users, topics] = ['users', 'topics'].map((kind) => String(form.get(kind)).split(/\r?\n/).filter(Boolean));
       const given = LIMITS.filter(([limit]) => form.get(limit)).map(([limit]) => [limit, Number(form.get(limit))]);
       const target = rule?.name ?? id.value;

@@ -16,6 +16,7 @@ export function page({ names: [topic], query, signal }) {
   if (topic !== undefined) {
     return one(topic, signal);
   }
+
   const exact = h('input', { id: 'topic', required: true, autocomplete: 'off', spellcheck: 'false' });
   const find = h(
     'form',
@@ -23,17 +24,20 @@ export function page({ names: [topic], query, signal }) {
     field('Topic', exact),
     h('button', { class: 'main' }, 'Show'),
   );
+
   /** @param {Event} event */
   function go(event) {
     event.preventDefault();
     location.hash = address(['topics', exact.value]);
   }
+
   if (!reachesAll()) {
     return {
       title: 'Topics',
       content: [find, h('p', { class: 'notice' }, `${reach()} So this page has no list of all topics.`)],
     };
   }
+
   const prefix = query.get('prefix') ?? '';
   const begin = h('input', { id: 'prefix', value: prefix, autocomplete: 'off', spellcheck: 'false' });
   const filter = h(
@@ -42,11 +46,13 @@ export function page({ names: [topic], query, signal }) {
     field('Topics begin with', begin),
     h('button', {}, 'Filter'),
   );
+
   /** @param {Event} event */
   function choose(event) {
     event.preventDefault();
     location.hash = address(['topics'], begin.value === '' ? {} : { prefix: begin.value });
   }
+
   const topics = table({
     caption: 'Topics',
     key: (/** @type {Topic} */ row) => row.topic,
@@ -58,11 +64,17 @@ export function page({ names: [topic], query, signal }) {
     ],
   });
   const note = h('p', { class: 'facts' }, `Up to ${LIMIT} topics, those with the most subscribers first.`);
+
   const search = new URLSearchParams({ limit: String(LIMIT), prefix });
   const read = cached(`v1/topics?${search}`, signal);
   read
     .then(({ body }) => topics.show(/** @type {{ topics: Topic[] }} */ (body).topics))
-    .catch((error) => signal.aborted || topics.fail(error));
+    .catch((error) => {
+      if (!signal.aborted) {
+        topics.fail(error);
+      }
+    });
+
   return {
     title: 'Topics',
     content: [find, h('section', {}, h('h2', {}, 'Largest topics'), filter, note, topics.element)],
@@ -93,6 +105,7 @@ function one(topic, signal) {
       return { rows: body.members, next: body.next_cursor };
     },
   );
+
   cached(path`v1/topics/${topic}`, signal)
     .then(({ body }) => {
       const {
@@ -105,7 +118,12 @@ function one(topic, signal) {
         `${more ? 'At least ' : ''}${count(connections, 'subscriber')} at ${count(gateways.length, 'gateway')}.`,
       );
     })
-    .catch((error) => signal.aborted || fill(facts, failure(error)));
+    .catch((error) => {
+      if (!signal.aborted) {
+        fill(facts, failure(error));
+      }
+    });
+
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { topic }) }, 'Push a test message');
   const messages = messageSection('topics', topic, signal);
   return { title: topic, content: [facts, h('div', { class: 'buttons' }, push), members.element, messages] };

@@ -61,6 +61,7 @@ export function page({ names: [user = ''], signal }) {
         await exact(path`v1/users/${user}`, signal)
       );
       const ban = await banOf(user, signal);
+
       open = body.connections.length;
       fill(state, summary(body, isExact, ban));
       fill(
@@ -68,12 +69,15 @@ export function page({ names: [user = ''], signal }) {
         buttons(user, () => open, ban, refresh),
       );
       connections.show(body.connections);
-      served.hidden = topics.hidden = !body.online;
+
+      served.hidden = !body.online;
+      topics.hidden = !body.online;
       similar.hidden = body.online || !reachesAll();
       if (!similar.hidden && !similar.hasChildNodes()) {
         const { element } = connectionList({ search: user }, 'There is none.', signal);
         similar.append(h('h2', {}, 'Online users whose ids begin like this'), element);
       }
+
       const { events } = /** @type {{ events: Change[] }} */ (
         await get(path`v1/users/${user}/history?consistency=cached`, signal)
       );
@@ -98,6 +102,7 @@ export function page({ names: [user = ''], signal }) {
       }
     },
   });
+
   const past = h('section', {}, h('h2', {}, 'History'), history.element);
   const messages = messageSection('users', user, signal);
   return { title: user, content: [state, actions, served, topics, messages, similar, past] };
@@ -120,6 +125,7 @@ function topicSection(user, signal) {
       { title: 'Connections', kind: 'number', cell: ({ connections }) => number(connections) },
     ],
   });
+
   void repeat(TOPICS_MS, signal, async () => {
     try {
       const { body } = /** @type {{ body: UserTopics }} */ (await cached(path`v1/users/${user}/topics`, signal));
@@ -133,6 +139,7 @@ function topicSection(user, signal) {
       }
     }
   });
+
   return h('section', {}, h('h2', {}, 'Topics'), note, topics.element);
 }
 
@@ -152,6 +159,7 @@ function summary({ online, connections, last_seen: seen }, isExact, ban) {
       ban.until === null ? 'the ban is lifted' : time(ban.until),
       ban.reason !== null && [': ', name(ban.reason)],
     );
+
   const last = seen === null ? '' : `, last connected ${ago(seen)}`;
   const now = online
     ? mark('good', `online with ${count(connections.length, 'connection')}`)
@@ -172,6 +180,7 @@ async function banOf(user, signal) {
   if (!can('control') || !reachesAll()) {
     return null;
   }
+
   const list = `v1/bans?${new URLSearchParams({ user })}`;
   const { body } = /** @type {{ body: { bans: Ban[] } }} */ (
     await exact(list, signal).catch(() => ({ body: { bans: [] } }))
@@ -186,9 +195,14 @@ async function banOf(user, signal) {
  * @param {() => Promise<void>} refresh
  */
 function buttons(user, open, ban, refresh) {
-  const after = (/** @type {Promise<boolean>} */ done) => void done.then((isDone) => (isDone ? refresh() : undefined));
+  const after = async (/** @type {Promise<boolean>} */ done) => {
+    if (await done) {
+      await refresh();
+    }
+  };
   /** @type {(label: string, ask: () => Promise<boolean>) => HTMLElement} */
   const button = (label, ask) => h('button', { type: 'button', onclick: () => after(ask()) }, label);
+
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { user }) }, 'Push a test message');
   const call = can('push') && h('a', { class: 'button', href: address(['call'], { user }) }, 'Call the client');
   if (!can('control')) {
@@ -260,6 +274,7 @@ export function askBan(user, connections) {
   const reason = h('input', { id: 'reason', name: 'reason' });
   const until = h('input', { id: 'until', name: 'until', type: 'datetime-local' });
   const closed = connections === null ? 'all connections of the user' : count(connections, 'connection');
+
   return confirm({
     title: `Ban ${short(user)}?`,
     effect: [`This closes ${closed}, and refuses new ones.`],

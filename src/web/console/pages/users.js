@@ -83,17 +83,21 @@ export function page({ query, signal }) {
     const why = `${reach()} So this page has no list of all connections.`;
     return { title: 'Users', content: [exactForm(), h('p', { class: 'notice' }, why)] };
   }
-  const [search, device] = [query.get('search') ?? '', query.get('device') ?? ''];
+
+  const search = query.get('search') ?? '';
+  const device = query.get('device') ?? '';
   const start = h('input', { id: 'search', value: search, autocomplete: 'off', spellcheck: 'false' });
   const of = h('input', { id: 'device', value: device, autocomplete: 'off', spellcheck: 'false' });
   const fields = [field('User id begins with', start), field('Device', of)];
   const choose = h('form', { class: 'filters', onsubmit: filter }, fields, h('button', { class: 'main' }, 'Search'));
+
   /** @param {Event} event */
   function filter(event) {
     event.preventDefault();
     const wanted = { ...(start.value && { search: start.value }), ...(of.value && { device: of.value }) };
     location.hash = address(['users'], wanted);
   }
+
   const empty = search + device === '' ? 'Nobody is connected.' : 'No connection matches.';
   const exact = search !== '' && h('p', {}, link(['users', search], `Page of the user ${short(search)}`));
   return { title: 'Users', content: [choose, exact, connectionList({ search, device }, empty, signal).element] };
@@ -102,11 +106,13 @@ export function page({ query, signal }) {
 /** Form that leads to the page of one user. */
 function exactForm() {
   const user = h('input', { id: 'user', name: 'user', required: true, autocomplete: 'off', spellcheck: 'false' });
+
   /** @param {Event} event */
   function go(event) {
     event.preventDefault();
     location.hash = address(['users', user.value]);
   }
+
   const input = field('User id', user, 'Exactly as the clients send it');
   return h('form', { class: 'filters', onsubmit: go }, input, h('button', { class: 'main' }, 'Show'));
 }

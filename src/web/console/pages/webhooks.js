@@ -87,6 +87,7 @@ function create(show) {
   );
   const prefix = h('input', { id: 'prefix', name: 'prefix', autocomplete: 'off', spellcheck: 'false' });
   const grace = h('input', { id: 'grace', name: 'grace', type: 'number', min: 0, max: 300, value: 0, required: true });
+
   return confirm({
     title: 'Create a webhook',
     effect: ['The leader posts the selected events to this URL from now on.'],
@@ -102,6 +103,7 @@ function create(show) {
       if (types.length === 0) {
         throw new Error('Select at least one kind of events.');
       }
+
       const filter = { types, prefix: form.get('prefix') || null, offline_after_ms: 1000 * Number(form.get('grace')) };
       const made = await change('POST', 'v1/webhooks', { url: form.get('url'), ...filter });
       show(secret(`The secret that signs the requests of ${made.id}`, made.secret));
@@ -132,6 +134,7 @@ function state({ failing, ended, delivered, dead }) {
   if (failing === null) {
     return mark('good', 'delivering');
   }
+
   const text = ended ? 'ended by its receiver' : `failing for ${ago(failing.since)}`.replace(' ago', '');
   return [mark('bad', text), h('br'), name(withoutErrno(failing.error))];
 }

@@ -155,7 +155,7 @@ test('gateways that share a deliver_url get one finding', () => {
 test('the page of a gateway names the others that share a deliver_url', () => {
   const rows = withDelivery([gateway('a'), gateway('c')], pushes({ shared_deliver_url: ['a', 'b'] }));
   assert.deepEqual(
-    rows.map((row) => stateOf(row)[1]),
+    rows.map((row) => stateOf(row).text),
     ['shares a URL', 'serving'],
   );
   assert.match(ofDelivery(rows.slice(0, 1))[0]?.text ?? '', /a and b/);
