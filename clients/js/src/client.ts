@@ -114,7 +114,8 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
     // The connector shares the array.
     Object.assign(this._urls, this._urls.map(resolveUrl));
-    this._ignoreWake = onWake(() => {
+    this._ignoreWake = onWake((wasFrozen) => {
+      if (wasFrozen) this._connector._link?._thawed();
       this.probe();
     });
     this._saveAtPageHide();

@@ -3,14 +3,19 @@
 const VISIBILITY = 'visibilitychange';
 
 /** Events after which the network may have changed, or the page may have been frozen. */
-const EVENTS = [VISIBILITY, 'online', 'offline', 'pageshow', 'resume'];
+const EVENTS = [VISIBILITY, 'online', 'offline', 'pageshow', 'freeze', 'resume'];
 
-/** Calls `wake` at these events. Returns a function that ends this. */
-export function onWake(wake: () => void): () => void {
+/** Calls `wake` at these events, except at a freeze. Returns a function that ends this. */
+export function onWake(wake: (wasFrozen: boolean) => void): () => void {
   const scope = globalThis as unknown as Partial<Window>;
+  let isFrozen = false;
   const listener = ({ type }: Event): void => {
     // A page that is hidden now may freeze soon. Until then it needs its connection as before.
-    if (type !== VISIBILITY || !scope.document?.hidden) wake();
+    if (type === VISIBILITY && scope.document?.hidden) return;
+
+    const wasFrozen = isFrozen;
+    isFrozen = type === 'freeze';
+    if (!isFrozen) wake(wasFrozen);
   };
   const change = (method: 'addEventListener' | 'removeEventListener'): void => {
     // Some events belong to the document, and reach the window only in the capture phase.

@@ -2,7 +2,7 @@
 
 import { createPushSequence, type PushSequence } from './acks.js';
 import { type Calls, createCalls } from './calls.js';
-import { bytesOf, type Channel, type Dial, type CloseInfo } from './channel.js';
+import { broken, bytesOf, type Channel, type CloseInfo, type Dial } from './channel.js';
 import { connectionLost, SwitchboardError } from './errors.js';
 import { type Liveness, measure, type Network, watchLiveness } from './liveness.js';
 import type { ErrorFrame, Frame, GoodbyeFrame, OkFrame } from './protocol.js';
@@ -30,6 +30,11 @@ export interface Link {
   _retire(limitMs: number): void;
   /** Ends the connection, because the gateway does not answer. */
   _giveUp(): void;
+  /**
+   * Ends a WebSocket after a freeze of the page. Chromium is about to close it with 1001, which a
+   * gateway takes for a client that stays away, and whose topics it need not keep.
+   */
+  _thawed(): void;
   /** Closes the connection without a report. */
   _close(code?: number): void;
 }
@@ -143,6 +148,9 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
       });
     },
     _giveUp: giveUp,
+    _thawed() {
+      if (link._channel._transport === 'websocket') end(broken('connection lost'), WILL_RESUME);
+    },
     _close(code) {
       end(undefined, code);
     },

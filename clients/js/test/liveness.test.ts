@@ -71,9 +71,15 @@ test('events of the browser check the connection, also in a hidden tab', async (
     probes.push(latest().frames('unsubscribe').length);
     await latest().receive({ type: 'ok', re: 0, revision: 1 });
   }
+  const frozen = latest();
+  const closeCodes = ['freeze', 'resume'].map((type) => {
+    page.dispatchEvent(new Event(type));
+    return frozen.closeCode;
+  });
   client.disconnect();
   for (const name of ['document', 'addEventListener', 'removeEventListener']) Reflect.deleteProperty(scope, name);
   assert.deepEqual(probes, [0, 1, 2, 3]);
+  assert.deepEqual(closeCodes, [undefined, 4200], 'a thawed page announces its return');
 });
 
 test('an answer that was on its way when the network changed proves nothing', async () => {

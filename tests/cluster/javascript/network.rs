@@ -7,10 +7,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Treatment of all connections, present and new ones.
+/// Treatment of connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
     Working,
+    /// New connections are closed, and present ones work.
+    Refusing,
     /// Connections are reset.
     Resetting,
     /// No data passes. It arrives afterwards, as TCP repeats dropped packets.
@@ -74,6 +76,10 @@ async fn forward(
 ) {
     let mut connections = JoinSet::new();
     while let Ok((mut client, _)) = listener.accept().await {
+        if *condition.borrow() == Condition::Refusing {
+            continue;
+        }
+
         let (gateway, mut cut, condition) = (gateway.clone(), cuts.subscribe(), condition.clone());
         connections.spawn(async move {
             // A killed gateway refuses the connection, and so does the proxy.
@@ -104,7 +110,7 @@ async fn relay(
                 break;
             }
             tokio::select! {
-                _ = &mut copy, if now == Condition::Working => return,
+                _ = &mut copy, if now != Condition::Dropping => return,
                 changed = condition.changed() => if changed.is_err() { return },
             }
         }

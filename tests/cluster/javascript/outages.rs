@@ -317,7 +317,11 @@ async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
         .expect_no_loss("dropped packets, and the old connection stays dead")
         .await;
 
+    // Chromium ends the socket at the thaw. The page returns later than a gateway keeps the topics
+    // of a client that has not announced its return.
+    table.network.set(Condition::Refusing);
     table.freeze_tab(effort(2, 10)).await;
+    table.fail_network(Condition::Refusing, 4).await;
     table.expect_no_loss("frozen tab").await;
 
     // A redirect leads past the proxies, so these rows come last.
