@@ -1,4 +1,4 @@
-//! Attachments: the gateway whose stream reaches the process of a session.
+//! Attachments: the gateway whose session stream reaches the process of a session.
 //!
 //! The process numbers its attachments. A higher number fences all lower ones, so a carrier that
 //! was frozen can neither take the session back nor end it.
@@ -13,7 +13,7 @@ use super::limits::{TEXT_BYTES_MAX, is_app_key, is_name};
 use super::outcome::{Applied, Event, Session};
 use super::state::Directory;
 
-/// Stream between a process and a gateway, its *carrier*.
+/// Session stream between a process and a gateway, its *carrier*.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     /// Number of the attachment among those of its process, from 1.
@@ -78,6 +78,7 @@ impl Attachment {
             app,
             url,
         } = self;
+
         *number > 0
             && is_name(carrier)
             && app.as_deref().is_none_or(is_app_key)
@@ -118,13 +119,14 @@ impl Directory {
                 nonce,
                 attachment,
             } => {
-                let is_its =
+                let is_same_process =
                     |session: &Session| session.gateway == *gateway && session.nonce == *nonce;
                 let state = self
                     .sessions
                     .get_mut(epoch)
-                    .filter(|state| is_its(&state.session));
+                    .filter(|state| is_same_process(&state.session));
                 let state = state.ok_or(AttachRefused::Gone)?;
+
                 if is_new(&state.session, attachment)? {
                     let state = Arc::make_mut(state);
                     state.session = state.session.attached(Arc::clone(attachment));
@@ -136,15 +138,12 @@ impl Directory {
             }
             AttachmentCommand::Lose(AttachmentId { epoch, number }) => {
                 let state = self.sessions.get(epoch).ok_or(AttachRefused::Gone)?;
-                if state
-                    .session
-                    .attachment
-                    .as_ref()
-                    .is_none_or(|current| current.number != *number)
-                {
+                let current = state.session.attachment.as_ref();
+                if current.is_none_or(|current| current.number != *number) {
                     return Err(AttachRefused::Fenced);
                 }
-                self.end(*epoch, Reason::Died, false, applied);
+
+                self.end_session(*epoch, Reason::Died, false, applied);
             }
         }
         Ok(())
@@ -166,11 +165,13 @@ impl Directory {
         let state = epoch
             .and_then(|epoch| self.sessions.get_mut(&epoch))
             .ok_or("an attachment has no session")?;
+
         if state.session.attachment.is_some() || state.window.done().next().is_some() {
             return Err("records are out of order");
         }
         is_new(&state.session, &attachment)
             .map_err(|_| "an attachment does not fit its session")?;
+
         let state = Arc::make_mut(state);
         state.session = state.session.attached(attachment);
         Ok(())
@@ -179,11 +180,14 @@ impl Directory {
 
 /// Whether an attachment replaces that of a session. A repeated one does not.
 fn is_new(session: &Session, attachment: &Attachment) -> Result<bool, AttachRefused> {
+    if !attachment.is_valid() {
+        return Err(AttachRefused::Invalid);
+    }
+    if session.addresses.peer.is_some() || session.addresses.deliver_url.is_some() {
+        return Err(AttachRefused::Gone);
+    }
+
     match session.attachment.as_deref() {
-        _ if !attachment.is_valid() => Err(AttachRefused::Invalid),
-        _ if session.addresses.peer.is_some() || session.addresses.deliver_url.is_some() => {
-            Err(AttachRefused::Gone)
-        }
         Some(current) if current.app != attachment.app => Err(AttachRefused::Gone),
         Some(current) if current == attachment => Ok(false),
         Some(current) if current.number >= attachment.number => Err(AttachRefused::Fenced),
@@ -194,7 +198,7 @@ fn is_new(session: &Session, attachment: &Attachment) -> Result<bool, AttachRefu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, Entry, FORM_11, GatewayAddresses, OpenSession, Outcome};
+    use crate::{Command, Entry, FORMAT_11, GatewayAddresses, OpenSession, Outcome};
 
     fn apply(directory: &mut Directory, command: Command) -> Applied {
         directory.apply(
@@ -218,7 +222,9 @@ mod tests {
     }
 
     fn attach(nonce: &str, number: u64, carrier: &str, app: Option<&str>) -> AttachmentCommand {
-        let (carrier, peer, app) = (carrier.into(), "10.0.0.1:7200".into(), app.map(Into::into));
+        let carrier = carrier.into();
+        let peer = "10.0.0.1:7200".into();
+        let app = app.map(Into::into);
         let attachment = Arc::new(Attachment {
             number,
             carrier,
@@ -308,7 +314,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_keeps_the_attachment() {
-        let (mut directory, mut bytes) = (opened(GatewayAddresses::default()), Vec::new());
+        let mut directory = opened(GatewayAddresses::default());
+        let mut bytes = Vec::new();
         change(&mut directory, attach("n", 7, "gw-1", Some("shop")))
             .0
             .unwrap();
@@ -318,6 +325,6 @@ mod tests {
             read.attachments().collect::<Vec<_>>(),
             directory.attachments().collect::<Vec<_>>()
         );
-        assert_eq!((read.attachments().count(), read.form()), (1, FORM_11));
+        assert_eq!((read.attachments().count(), read.format()), (1, FORMAT_11));
     }
 }

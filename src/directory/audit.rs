@@ -68,6 +68,7 @@ impl AuditRecord {
             request_id,
             ..
         } = &mut self;
+
         for text in key
             .iter_mut()
             .chain([from, process, action, target, request_id])
@@ -139,11 +140,13 @@ impl AuditRecords {
         if self.contains(record) {
             return;
         }
+
         let n = self
             .last()
             .filter(|(last, _)| *last == revision)
             .map_or(0, |(_, n)| n + 1);
         self.insert((revision, n), Arc::new(record.clone()));
+
         if let Some(position) = self.surplus(record.app(), all_max) {
             self.remove(position);
         }
@@ -185,10 +188,15 @@ impl AuditRecords {
         let Some(record) = self.by_position.remove(&position) else {
             return;
         };
+
         self.by_time.remove(&(record.at_ms, position));
         match self.by_app.get_mut(record.app()) {
-            Some(own) if own.len() > 1 => drop(own.remove(&position)),
-            _ => drop(self.by_app.remove(record.app())),
+            Some(own) if own.len() > 1 => {
+                own.remove(&position);
+            }
+            _ => {
+                self.by_app.remove(record.app());
+            }
         }
     }
 
@@ -202,17 +210,18 @@ impl AuditRecords {
                     .is_some_and(|own| own.contains(*position));
             position.0 > revision || !is_found || !record.texts().all(|text| is_within_limits(text))
         };
-        match self.iter().find(is_wrong) {
-            Some((position, record)) => {
-                Err(format!("audit record {position:?} is invalid: {record:?}"))
-            }
-            None if self.by_time.len() != self.len() || self.len() > all_max => Err(format!(
+
+        if let Some((position, record)) = self.iter().find(is_wrong) {
+            return Err(format!("audit record {position:?} is invalid: {record:?}"));
+        }
+        if self.by_time.len() != self.len() || self.len() > all_max {
+            return Err(format!(
                 "there are {} audit records, and {} by time",
                 self.len(),
                 self.by_time.len()
-            )),
-            None => Ok(()),
+            ));
         }
+        Ok(())
     }
 }
 
@@ -223,22 +232,22 @@ impl Directory {
             .iter()
             .flat_map(AuditRecord::texts)
             .all(|text| is_within_limits(text));
-        if are_valid {
-            for record in records {
-                self.audit
-                    .add(self.revision, record, self.of_all_apps(AUDIT_RECORDS_MAX));
-            }
+        if !are_valid {
+            return false;
         }
-        are_valid
+
+        let all_max = self.limit_of_all_apps(AUDIT_RECORDS_MAX);
+        for record in records {
+            self.audit.add(self.revision, record, all_max);
+        }
+        true
     }
 
     /// Removes the audit records from before a revision, and returns their number.
     pub(super) fn forget_audit(&mut self, before: Revision) -> u64 {
         let count = self.audit.len();
-        while let Some(position) = self
-            .audit
-            .first()
-            .filter(|(revision, _)| *revision < before)
+        while let Some(position @ (revision, _)) = self.audit.first()
+            && revision < before
         {
             self.audit.remove(position);
         }

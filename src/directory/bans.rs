@@ -49,7 +49,7 @@ impl Directory {
                 devices,
                 except,
             } => {
-                let all = self.present(user).into_iter();
+                let all = self.live_and_waiting(user).into_iter();
                 all.filter(|(id, device)| {
                     (devices.is_empty() || devices.contains(device)) && !except.contains(id)
                 })
@@ -57,8 +57,9 @@ impl Directory {
                 .collect()
             }
         };
+
         for (id, user) in &asked {
-            self.ask(*id, user, release, events);
+            self.request_release(*id, user, release, events);
         }
         asked.into_iter().map(|(id, _)| id).collect()
     }
@@ -74,11 +75,12 @@ impl Directory {
             return Err(Invalid::User);
         }
         check_text(ban.reason.as_ref())?;
-        if !self.has_room(self.bans.beside(user), self.bans.len(), BANS_MAX)
+        if !self.has_room(self.bans.count_in_app_of(user), self.bans.len(), BANS_MAX)
             && self.bans.get(user).is_none()
         {
             return Err(Invalid::TooManyBans);
         }
+
         self.bans.insert(
             Arc::clone(user),
             BanEntry {
@@ -86,6 +88,7 @@ impl Directory {
                 ban: ban.clone(),
             },
         );
+
         let whom = Whom::User {
             user: Arc::clone(user),
             devices: Vec::new(),
@@ -106,29 +109,28 @@ impl Directory {
     /// User of a live or waiting connection.
     fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
         self.sessions.get(&id.epoch)?;
-        let waits = || {
-            self.involved
-                .get(&id)
-                .map(|involved| Arc::clone(&involved.user))
-        };
-        self.pages
-            .get(id)
-            .map(|connection| connection.user.into())
-            .or_else(waits)
+
+        if let Some(connection) = self.pages.get(id) {
+            return Some(connection.user.into());
+        }
+        let waiting = self.involved.get(&id)?;
+        Some(Arc::clone(&waiting.user))
     }
 
     /// Live connections of a user, then the waiting ones, with their devices.
-    fn present(&self, user: &Arc<str>) -> Vec<(ConnectionId, Arc<str>)> {
+    fn live_and_waiting(&self, user: &Arc<str>) -> Vec<(ConnectionId, Arc<str>)> {
         let live = self.connections_of(user);
         let live = live
             .iter()
             .map(|live| (live.id, Arc::clone(&live.connection.device)));
+
         let pending = self
             .contests
             .get(user)
             .into_iter()
             .flat_map(|contest| &contest.pending);
         let pending = pending.filter(|pending| self.sessions.contains_key(&pending.id.epoch));
+
         live.chain(pending.map(|pending| (pending.id, Arc::clone(&pending.connection.device))))
             .collect()
     }

@@ -32,7 +32,7 @@ impl BatchContext<'_> {
 
 impl Directory {
     /// Applies a batch, unless its session has ended or its number is not the next one.
-    pub(super) fn batch(
+    pub(super) fn apply_batch(
         &mut self,
         batch: &Batch,
         events: &mut Vec<Event>,
@@ -42,11 +42,7 @@ impl Directory {
         if let Some(answer) = batch.seq.and_then(|seq| alive.window.answer(seq)) {
             return answer;
         }
-        let (gateway, nonce) = (
-            Arc::clone(&alive.session.gateway),
-            Arc::clone(&alive.session.nonce),
-        );
-        let (last_serial, topics) = (alive.last_serial, alive.topics);
+
         if batch.ops.len() > 1 {
             let newcomers = batch.ops.iter().filter_map(|op| {
                 if let Op::Register(new) = op {
@@ -58,62 +54,66 @@ impl Directory {
             self.users
                 .prefetch(newcomers.map(|register| &*register.user));
         }
-        let mut work = BatchContext {
+
+        let mut context = BatchContext {
             epoch,
-            gateway,
-            nonce,
-            last_serial,
-            topics,
+            gateway: Arc::clone(&alive.session.gateway),
+            nonce: Arc::clone(&alive.session.nonce),
+            last_serial: alive.last_serial,
+            topics: alive.topics,
             counts: SessionDeltas::default(),
             events,
         };
         let ops = batch
             .ops
             .iter()
-            .map(|op| self.op(&mut work, op).unwrap_or_else(OpOutcome::Refused))
+            .map(|op| {
+                self.apply_op(&mut context, op)
+                    .unwrap_or_else(OpOutcome::Refused)
+            })
             .collect();
-        let BatchContext {
-            last_serial,
-            topics,
-            counts,
-            ..
-        } = work;
-        self.recount(counts);
+        self.apply_deltas(context.counts);
+
         let done = BatchDone {
             revision: self.revision,
             ops,
         };
+
         let alive = Arc::make_mut(
             self.sessions
                 .get_mut(&epoch)
                 .expect("no operation ends a session"),
         );
-        alive.last_serial = last_serial;
-        alive.topics = topics;
+        alive.last_serial = context.last_serial;
+        alive.topics = context.topics;
         if batch.seq.is_some() {
             alive.window.push(done.clone());
         }
         Ok(done)
     }
 
-    fn op(&mut self, work: &mut BatchContext<'_>, op: &Op) -> Result<OpOutcome, OpRefused> {
+    fn apply_op(
+        &mut self,
+        context: &mut BatchContext<'_>,
+        op: &Op,
+    ) -> Result<OpOutcome, OpRefused> {
         match op {
-            Op::Register(register) => self.register(work, register),
+            Op::Register(register) => self.register(context, register),
             Op::Unregister { serial, reason } => Ok(OpOutcome::Unregistered {
-                existed: self.unregister(work, work.id(*serial), *reason),
+                existed: self.unregister(context, context.id(*serial), *reason),
             }),
             Op::Meta {
                 serial,
                 meta,
                 if_version,
             } => self
-                .set_meta(work, work.id(*serial), meta, *if_version)
+                .set_meta(context, context.id(*serial), meta, *if_version)
                 .map(|version| OpOutcome::MetaSet { version }),
             Op::Join { topics } => self
-                .join(work, topics)
+                .join(context, topics)
                 .map(|changed| OpOutcome::Topics { changed }),
             Op::Leave { topics } => self
-                .leave(work, topics)
+                .leave(context, topics)
                 .map(|changed| OpOutcome::Topics { changed }),
         }
     }
@@ -122,30 +122,33 @@ impl Directory {
     /// the connections that waited for it, so that the user is not offline in between.
     fn unregister(
         &mut self,
-        work: &mut BatchContext<'_>,
+        context: &mut BatchContext<'_>,
         id: ConnectionId,
         reason: Reason,
     ) -> bool {
         let contested = self.withdraw(id);
-        let closed = self.take(id);
-        let Some(user) = closed
-            .as_ref()
-            .map(|closed| Arc::clone(&closed.user))
-            .or_else(|| contested.clone())
-        else {
-            return false;
+        let closed = self.remove_connection(id);
+
+        let user = match (&closed, &contested) {
+            (Some(closed), _) => Arc::clone(&closed.user),
+            (None, Some(user)) => Arc::clone(user),
+            (None, None) => return false,
         };
+
         if let Some(closed) = &closed {
-            work.counts.closed(id.epoch, closed);
+            context.counts.closed(id.epoch, closed);
         }
-        let online = closed.is_some() || self.is_online(&user);
-        let granted = contested
-            .map(|user| self.settle(&user, &mut work.counts))
-            .unwrap_or_default();
+
+        let was_online = closed.is_some() || self.is_online(&user);
+        let granted = match &contested {
+            Some(user) => self.grant_unblocked(user, &mut context.counts),
+            None => Vec::new(),
+        };
+
         if let Some(closed) = closed {
             let last = !self.is_online(&user);
-            let gateway = Arc::clone(&work.gateway);
-            work.events.push(Event::Closed {
+            let gateway = Arc::clone(&context.gateway);
+            context.events.push(Event::Closed {
                 id,
                 user,
                 gateway,
@@ -154,13 +157,13 @@ impl Directory {
                 last,
             });
         }
-        self.tell_granted(granted, !online, work.events);
+        self.emit_opened(granted, !was_online, context.events);
         true
     }
 
     fn set_meta(
         &mut self,
-        work: &mut BatchContext<'_>,
+        context: &mut BatchContext<'_>,
         id: ConnectionId,
         meta: &Arc<str>,
         if_version: Option<u32>,
@@ -171,23 +174,20 @@ impl Directory {
         if if_version.is_some_and(|version| version != current) {
             return Err(OpRefused::VersionMismatch { current });
         }
+
         let version = current.saturating_add(1);
         let after = Connection {
             meta: Some(Arc::clone(meta)),
             meta_version: version,
             ..before.to_connection()
         };
-        let (user, granted, gateway) = (
-            Arc::clone(&after.user),
-            after.granted,
-            Arc::clone(&work.gateway),
-        );
+
         self.pages.put(id, &after);
-        work.events.push(Event::MetaChanged {
+        context.events.push(Event::MetaChanged {
             id,
-            user,
-            gateway,
-            granted,
+            user: after.user,
+            gateway: Arc::clone(&context.gateway),
+            granted: after.granted,
             meta: Arc::clone(meta),
             version,
         });

@@ -15,37 +15,37 @@ use super::rules::RuleCommand;
 use super::webhooks::{DeadLetter, Secret, Webhook, WebhookReport};
 
 /// Format of entries and states of the first releases. All later ones read it, too.
-pub const FORM_3: u8 = 3;
+pub const FORMAT_3: u8 = 3;
 
 /// Format with revoked tokens, delayed webhooks and user ids above 128 bytes. Entries and states
 /// have this format only if they use one of these, so that an earlier release can read all others.
-pub const FORM_4: u8 = 4;
+pub const FORMAT_4: u8 = 4;
 
 /// Format with keys of services, audit records and encrypted secrets of webhooks. Used like
-/// [`FORM_4`].
-pub const FORM_5: u8 = 5;
+/// [`FORMAT_4`].
+pub const FORMAT_5: u8 = 5;
 
-/// Format with apps, their names and their members. Used like [`FORM_4`].
-pub const FORM_6: u8 = 6;
+/// Format with apps, their names and their members. Used like [`FORMAT_4`].
+pub const FORMAT_6: u8 = 6;
 
 /// Format of entries that forget the names of former gateways. They only remove records, so no
 /// state has this format.
-pub const FORM_7: u8 = 7;
+pub const FORMAT_7: u8 = 7;
 
 /// Format with encrypted credentials in URLs, and with a share of each bounded list for every app.
-/// Used like [`FORM_4`].
-pub const FORM_8: u8 = 8;
+/// Used like [`FORMAT_4`].
+pub const FORMAT_8: u8 = 8;
 
-/// Format with message rules and the choice of a message store. Used like [`FORM_4`].
-pub const FORM_9: u8 = 9;
+/// Format with message rules and the choice of a message store. Used like [`FORMAT_4`].
+pub const FORMAT_9: u8 = 9;
 
 /// Format in which a takeover needs no room in its app. Nodes must decide each entry alike, also
 /// old entries that they apply again, so the log says where this rule begins. It also has the move
 /// of the embedded store with its messages.
-pub const FORM_10: u8 = 10;
+pub const FORMAT_10: u8 = 10;
 
-/// Format with the attachments of session streams. Used like [`FORM_4`].
-pub const FORM_11: u8 = 11;
+/// Format with the attachments of session streams. Used like [`FORMAT_4`].
+pub const FORMAT_11: u8 = 11;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -220,49 +220,49 @@ pub enum UrlOwner {
 
 impl Entry {
     /// Log format that the entry needs.
-    pub fn form(&self) -> u8 {
+    pub fn format(&self) -> u8 {
         self.commands
             .iter()
-            .map(Command::form)
+            .map(Command::format)
             .max()
-            .unwrap_or(FORM_3)
+            .unwrap_or(FORMAT_3)
     }
 
     /// Format that a state needs after the entry.
-    pub fn state_form(&self) -> u8 {
+    pub fn state_format(&self) -> u8 {
         self.commands
             .iter()
-            .map(Command::form)
-            .filter(|form| *form != FORM_7)
+            .map(Command::format)
+            .filter(|format| *format != FORMAT_7)
             .max()
-            .unwrap_or(FORM_3)
+            .unwrap_or(FORMAT_3)
     }
 }
 
 impl Command {
     /// Log format that the command needs.
-    pub fn form(&self) -> u8 {
+    pub fn format(&self) -> u8 {
         match self {
             Self::AdoptForm4
             | Self::RevokeTokens { .. }
             | Self::ForgetRevocation { .. }
-            | Self::PutPatientWebhook { .. } => FORM_4,
+            | Self::PutPatientWebhook { .. } => FORMAT_4,
             Self::AdoptForm5
             | Self::PutKey(_)
             | Self::RemoveKey { .. }
             | Self::FirstKey(_)
             | Self::RecordAudit(_)
             | Self::ForgetAudit { .. }
-            | Self::SealWebhook { .. } => FORM_5,
+            | Self::SealWebhook { .. } => FORMAT_5,
             Self::AdoptForm8 | Self::SealUrl { .. } | Self::App(AppCommand::ReportReceiver(_)) => {
-                FORM_8
+                FORMAT_8
             }
-            Self::App(_) => FORM_6,
-            Self::ForgetGateways { .. } => FORM_7,
-            Self::AdoptForm10 | Self::Rule(RuleCommand::MoveStore { .. }) => FORM_10,
-            Self::Rule(_) => FORM_9,
-            Self::Attachment(_) => FORM_11,
-            _ => FORM_3,
+            Self::App(_) => FORMAT_6,
+            Self::ForgetGateways { .. } => FORMAT_7,
+            Self::AdoptForm10 | Self::Rule(RuleCommand::MoveStore { .. }) => FORMAT_10,
+            Self::Rule(_) => FORMAT_9,
+            Self::Attachment(_) => FORMAT_11,
+            _ => FORMAT_3,
         }
     }
 
@@ -437,11 +437,11 @@ pub struct Batch {
 impl Batch {
     /// Cost of applying the batch, in operations. One on topics costs as many as it names topics.
     pub fn size(&self) -> usize {
-        let of = |op: &Op| match op {
+        let cost = |op: &Op| match op {
             Op::Join { topics } | Op::Leave { topics } => topics.len().max(1),
             Op::Register(_) | Op::Unregister { .. } | Op::Meta { .. } => 1,
         };
-        self.ops.iter().map(of).sum()
+        self.ops.iter().map(cost).sum()
     }
 }
 

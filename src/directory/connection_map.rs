@@ -19,9 +19,9 @@ impl ConnectionMap {
     /// Adds a connection, or replaces its data. Returns whether the connection is new.
     pub fn put(&mut self, id: ConnectionId, connection: &Connection) -> bool {
         let is_new = self.remove(id).is_none();
-        let place = self.pages.put(id, connection);
+        let location = self.pages.put(id, connection);
         self.users
-            .insert(hash_of(&connection.user), place, &self.pages);
+            .insert(hash_of(&connection.user), location, &self.pages);
         is_new
     }
 
@@ -32,17 +32,18 @@ impl ConnectionMap {
 
     /// Removes a connection, and returns it.
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
-        let place = self.pages.place(id)?;
-        let connection = self.pages.at(place).to_connection();
+        let location = self.pages.location(id)?;
+        let connection = self.pages.at(location).to_connection();
+
         self.users
-            .remove(hash_of(&connection.user), place, &self.pages);
-        self.pages.remove(place);
+            .remove(hash_of(&connection.user), location, &self.pages);
+        self.pages.remove(location);
         Some(connection)
     }
 
     /// Whether the map has a connection.
     pub fn contains(&self, id: ConnectionId) -> bool {
-        self.pages.place(id).is_some()
+        self.pages.location(id).is_some()
     }
 
     /// Connection with this id.
@@ -56,31 +57,37 @@ impl ConnectionMap {
         user: &str,
         mut select: impl FnMut(ConnectionId, Connection) -> Option<T>,
     ) -> Vec<T> {
-        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else {
+        let Some(of_user) = self.users.get(hash_of(user), user, &self.pages) else {
             return Vec::new();
         };
-        held.places(&self.pages)
-            .filter_map(|(id, place)| select(id, self.pages.at(place).to_connection()))
+
+        of_user
+            .locations(&self.pages)
+            .filter_map(|(id, location)| select(id, self.pages.at(location).to_connection()))
             .collect()
     }
 
     /// Visits the id, grant and device of each connection of a user. This allocates nothing for
     /// usual devices.
     pub fn grants_of(&self, user: &str, mut visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
-        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else {
+        let Some(of_user) = self.users.get(hash_of(user), user, &self.pages) else {
             return;
         };
-        for (id, place) in held.places(&self.pages) {
-            let connection = self.pages.at(place);
+
+        for (id, location) in of_user.locations(&self.pages) {
+            let connection = self.pages.at(location);
             visit(id, connection.granted, connection.shared_device());
         }
     }
 
     /// Sessions with connections of a user, in order.
     pub fn epochs_of(&self, user: &str) -> Vec<Epoch> {
-        let held = self.users.get(hash_of(user), user, &self.pages);
-        held.map_or_else(Vec::new, |held| {
-            held.runs().map(|(epoch, _)| epoch).collect()
+        let of_user = self.users.get(hash_of(user), user, &self.pages);
+        of_user.map_or_else(Vec::new, |of_user| {
+            of_user
+                .counts_by_session()
+                .map(|(epoch, _)| epoch)
+                .collect()
         })
     }
 

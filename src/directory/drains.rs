@@ -27,19 +27,19 @@ impl Directory {
             plan,
         } = drain;
         check(plan)?;
+
         let incumbent = self.gateways.get(gateway).ok_or(DrainRefused::Unknown)?;
         if let Some(session) = session {
             if incumbent.epoch != *session || !self.sessions.contains_key(session) {
                 return Err(DrainRefused::Fenced);
             }
-            if let Some(former) = self
-                .drains
-                .get(gateway)
-                .filter(|former| former.session.is_none())
+            if let Some(former) = self.drains.get(gateway)
+                && former.session.is_none()
             {
                 return Ok(former.since);
             }
         }
+
         let mark = DrainMark {
             since: self.revision,
             session: *session,
@@ -59,6 +59,7 @@ impl Directory {
         if !self.gateways.contains_key(gateway) {
             return Err(DrainRefused::Unknown);
         }
+
         let existed = self.drains.remove(gateway).is_some();
         if existed {
             events.push(self.drain_event(gateway, None));
@@ -111,6 +112,7 @@ impl Directory {
                 || mark.session.is_some_and(|session| !of_live(session))
                 || check(&mark.plan).is_err()
         };
+
         match self.drains.iter().find(is_wrong) {
             Some((gateway, mark)) => {
                 Err(format!("gateway {gateway} can't be drained so: {mark:?}"))

@@ -58,29 +58,33 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
     }
 
     /// Number of entries in the app of a user.
-    pub(super) fn beside(&self, user: &str) -> usize {
+    pub(super) fn count_in_app_of(&self, user: &str) -> usize {
         self.by_app.get(app_of(user)).copied().unwrap_or(0)
     }
 
-    pub(super) fn insert(&mut self, user: Arc<str>, fact: T) {
+    pub(super) fn insert(&mut self, user: Arc<str>, entry: T) {
         self.remove(&user);
-        if let Some(until) = fact.until_ms() {
+
+        if let Some(until) = entry.until_ms() {
             self.by_end.insert((until, Arc::clone(&user)));
         }
         *self.by_app.entry(app_of(&user).into()).or_default() += 1;
-        self.by_user.insert(user, fact);
+        self.by_user.insert(user, entry);
     }
 
     fn remove(&mut self, user: &Arc<str>) -> bool {
-        let Some(fact) = self.by_user.remove(user) else {
+        let Some(entry) = self.by_user.remove(user) else {
             return false;
         };
-        if let Some(until) = fact.until_ms() {
+
+        if let Some(until) = entry.until_ms() {
             self.by_end.remove(&(until, Arc::clone(user)));
         }
         match self.by_app.get_mut(app_of(user)) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(self.by_app.remove(app_of(user))),
+            _ => {
+                self.by_app.remove(app_of(user));
+            }
         }
         true
     }
@@ -89,8 +93,12 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
     pub(super) fn end(&mut self, user: &Arc<str>, made: Option<Revision>) -> bool {
         let is_meant = self
             .get(user)
-            .is_some_and(|fact| made.is_none_or(|made| made == fact.made()));
-        is_meant && self.remove(user)
+            .is_some_and(|entry| made.is_none_or(|made| made == entry.made()));
+        if !is_meant {
+            return false;
+        }
+
+        self.remove(user)
     }
 
     /// Entries ordered by user, starting after the user `after`.
@@ -113,14 +121,15 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
         let ends = self
             .by_user
             .values()
-            .filter(|fact| fact.until_ms().is_some())
+            .filter(|entry| entry.until_ms().is_some())
             .count();
         let agree = |(until, user): &(u64, Arc<str>)| {
             self.by_user
                 .get(user)
-                .is_some_and(|fact| fact.until_ms() == Some(*until))
+                .is_some_and(|entry| entry.until_ms() == Some(*until))
         };
         let is_counted = self.by_app.values().sum::<usize>() == self.len();
+
         if is_counted && ends == self.by_end.len() && self.by_end.iter().all(agree) {
             return Ok(());
         }

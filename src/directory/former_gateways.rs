@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use super::limits::FORMER_GATEWAYS_MAX;
-use super::sessions::Incumbent;
+use super::sessions::GatewayRecord;
 use super::state::Directory;
 
 impl Directory {
@@ -19,6 +19,7 @@ impl Directory {
         if self.gateways.len() <= self.sessions.len() + FORMER_GATEWAYS_MAX {
             return Vec::new();
         }
+
         let former = self
             .gateways
             .iter()
@@ -29,6 +30,7 @@ impl Directory {
         if former.len() <= FORMER_GATEWAYS_MAX {
             return Vec::new();
         }
+
         former.sort_unstable();
         former.truncate(former.len() - FORMER_GATEWAYS_MAX / 2);
         former
@@ -52,7 +54,7 @@ impl Directory {
         before - self.gateways()
     }
 
-    fn is_former(&self, name: &str, incumbent: &Incumbent) -> bool {
+    fn is_former(&self, name: &str, incumbent: &GatewayRecord) -> bool {
         !self.sessions.contains_key(&incumbent.epoch) && !self.drains.contains_key(name)
     }
 }
@@ -61,8 +63,8 @@ impl Directory {
 mod tests {
     use super::*;
     use crate::{
-        Command, Drain, DrainPlan, Entry, FORM_3, FORM_4, GatewayAddresses, OpenSession, Outcome,
-        Reason,
+        Command, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, GatewayAddresses, OpenSession,
+        Outcome, Reason,
     };
 
     fn apply(directory: &mut Directory, commands: Vec<Command>) -> Outcome {
@@ -73,7 +75,9 @@ mod tests {
     }
 
     fn open(directory: &mut Directory, name: &str, nonce: &str) {
-        let (gateway, nonce, addresses) = (name.into(), nonce.into(), GatewayAddresses::default());
+        let gateway = name.into();
+        let nonce = nonce.into();
+        let addresses = GatewayAddresses::default();
         let open = OpenSession {
             gateway,
             nonce,
@@ -151,13 +155,11 @@ mod tests {
 
     #[test]
     fn forgetting_leaves_the_format_of_the_state_alone() {
-        let (mut directory, forget) = (
-            Directory::new(),
-            Command::ForgetGateways { names: Vec::new() },
-        );
+        let mut directory = Directory::new();
+        let forget = Command::ForgetGateways { names: Vec::new() };
         apply(&mut directory, vec![forget.clone()]);
-        assert_eq!(directory.form(), FORM_3);
+        assert_eq!(directory.format(), FORMAT_3);
         apply(&mut directory, vec![forget, Command::AdoptForm4]);
-        assert_eq!(directory.form(), FORM_4);
+        assert_eq!(directory.format(), FORMAT_4);
     }
 }

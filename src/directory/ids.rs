@@ -32,6 +32,7 @@ impl Serialize for ConnectionId {
         if !to.is_human_readable() {
             return (self.epoch, self.serial).serialize(to);
         }
+
         let mut fields = to.serialize_struct("ConnectionId", 2)?;
         fields.serialize_field("epoch", &self.epoch)?;
         fields.serialize_field("serial", &self.serial)?;

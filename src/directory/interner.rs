@@ -35,6 +35,7 @@ impl Interner {
         if self.known.texts.len() == TEXTS_MAX {
             return None;
         }
+
         let known = Arc::make_mut(&mut self.known);
         let code = known.texts.len() as u8;
         known.texts.push(Arc::clone(text));

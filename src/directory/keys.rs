@@ -127,13 +127,12 @@ impl ApiKey {
         role: Role,
         created_ms: u64,
     ) -> Self {
-        let (users, topics) = (Vec::new(), Vec::new());
         Self {
             name: name.into(),
             hash,
             roles: vec![role],
-            users,
-            topics,
+            users: Vec::new(),
+            topics: Vec::new(),
             rate_per_s: 0,
             until_ms: None,
             created_ms,
@@ -142,13 +141,8 @@ impl ApiKey {
 
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
-        self.name.len()
-            + self
-                .users
-                .iter()
-                .chain(&self.topics)
-                .map(|pattern| pattern.len())
-                .sum::<usize>()
+        let patterns = self.users.iter().chain(&self.topics);
+        self.name.len() + patterns.map(|pattern| pattern.len()).sum::<usize>()
     }
 
     fn is_within_limits(&self) -> bool {
@@ -199,6 +193,7 @@ impl ApiKeys {
         if let Some(former) = self.by_hash.get(&key.hash).cloned() {
             self.remove(&former.name);
         }
+
         self.by_hash.insert(key.hash, Arc::clone(&key));
         self.by_name.insert(Arc::clone(&key.name), key);
     }
@@ -223,7 +218,7 @@ impl ApiKeys {
     }
 
     /// Number of keys in the app of a name.
-    fn beside(&self, name: &str) -> usize {
+    fn count_in_app_of(&self, name: &str) -> usize {
         let app = scope::app_of(name);
         self.by_name
             .range(scope::lower_bound(app)..)
@@ -257,6 +252,7 @@ impl ApiKeys {
         let is_wrong = |(name, key): &(&Arc<str>, &Arc<ApiKey>)| {
             **name != key.name || !key.is_within_limits() || self.get(&key.hash) != Some(*key)
         };
+
         match self.by_name.iter().find(is_wrong) {
             Some((name, key)) => Err(format!("the key {name} is invalid: {key:?}")),
             None if self.by_hash.len() != self.len() => Err(format!(
@@ -277,19 +273,30 @@ impl Directory {
 
     /// Stores a new key, and returns whether this changed anything.
     pub(super) fn put_key(&mut self, key: &ApiKey) -> Result<bool, KeyRefused> {
-        match self.keys.named(&key.name) {
-            _ if !key.is_within_limits() || !self.has_app_of(&key.name) => Err(KeyRefused::Invalid),
-            Some(known) if **known == *key => Ok(false),
-            Some(_) => Err(KeyRefused::NameTaken),
-            None if self.keys.get(&key.hash).is_some() => Err(KeyRefused::TextTaken),
-            None if !self.has_room(self.keys.beside(&key.name), self.keys.len(), KEYS_MAX) => {
-                Err(KeyRefused::TooMany)
-            }
-            None => {
-                self.keys.put(Arc::new(key.clone()));
-                Ok(true)
-            }
+        if !key.is_within_limits() || !self.has_app_of(&key.name) {
+            return Err(KeyRefused::Invalid);
         }
+
+        if let Some(known) = self.keys.named(&key.name) {
+            return if **known == *key {
+                Ok(false)
+            } else {
+                Err(KeyRefused::NameTaken)
+            };
+        }
+        if self.keys.get(&key.hash).is_some() {
+            return Err(KeyRefused::TextTaken);
+        }
+        if !self.has_room(
+            self.keys.count_in_app_of(&key.name),
+            self.keys.len(),
+            KEYS_MAX,
+        ) {
+            return Err(KeyRefused::TooMany);
+        }
+
+        self.keys.put(Arc::new(key.clone()));
+        Ok(true)
     }
 
     /// Stores the key that lets an operator in. Returns whether this changed anything.
@@ -304,13 +311,15 @@ impl Directory {
         if self.was_first_key(&key.hash) {
             return Ok(false);
         }
+
         let replaces = self.keys.named(&key.name).is_some() || self.keys.get(&key.hash).is_some();
         if !replaces
-            && (self.keys.beside(&key.name) > KEYS_MAX
-                || self.keys.len() > self.of_all_apps(KEYS_MAX))
+            && (self.keys.count_in_app_of(&key.name) > KEYS_MAX
+                || self.keys.len() > self.limit_of_all_apps(KEYS_MAX))
         {
             return Err(KeyRefused::TooMany);
         }
+
         let forgotten = (self.first_keys.len() + 1).saturating_sub(FIRST_KEYS_MAX);
         self.first_keys = self
             .first_keys
@@ -331,9 +340,11 @@ impl Directory {
     /// Checks that all keys could have been stored.
     pub(super) fn check_keys(&self) -> Result<(), String> {
         self.keys.check()?;
-        let (keys, first_keys) = (self.keys.len(), self.first_keys.len());
+
+        let keys = self.keys.len();
+        let first_keys = self.first_keys.len();
         // One place is reserved for the first key.
-        if keys > self.of_all_apps(KEYS_MAX) + 1 || first_keys > FIRST_KEYS_MAX {
+        if keys > self.limit_of_all_apps(KEYS_MAX) + 1 || first_keys > FIRST_KEYS_MAX {
             return Err(format!("there are {keys} keys and {first_keys} first keys"));
         }
         Ok(())

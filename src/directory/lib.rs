@@ -11,6 +11,7 @@
 //!   stay in memory until they are reclaimed, but no reader, outcome or event shows them.
 //! - All counts match the contents.
 
+mod aliases;
 mod apps;
 mod attachments;
 mod audit;
@@ -57,6 +58,7 @@ mod user_connections;
 mod users;
 mod webhooks;
 
+pub use aliases::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9, FORM_10, FORM_11};
 pub use apps::app::{App, AppChange, AppEvent, AppSettings, AppWebhook, Apps};
 pub use apps::members::Members;
 pub use apps::outbox::{AppOutbox, AppOutboxes, ReceiverProgress, ReceiverReport, add_changes};
@@ -64,9 +66,9 @@ pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use attachments::{AttachRefused, Attachment, AttachmentCommand, AttachmentId};
 pub use audit::AuditRecord;
 pub use command::{
-    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6,
-    FORM_7, FORM_8, FORM_9, FORM_10, FORM_11, GatewayAddresses, Handover, Op, OpenSession, Per,
-    Policy, Reason, Register, Release, UrlOwner, Whom,
+    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
+    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, GatewayAddresses, Handover, Op,
+    OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
@@ -75,9 +77,7 @@ pub use outcome::{
     Applied, BatchDone, BatchRefused, Connection, DrainMark, DrainRefused, Event, Invalid,
     OpOutcome, OpRefused, OpenRefused, Outcome, Owner, Session, SessionEnd,
 };
-pub use read::{
-    Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats, Topic,
-};
+pub use read::{Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats};
 pub use restore::{NoRevisionsLeft, RESTORE_DISTANCE, REVISION_MAX};
 pub use revocations::{Revocation, RevocationRefused, RevokedUsers};
 pub use rules::index::{AppRules, MessageRules, RuleChange};
@@ -85,7 +85,7 @@ pub use rules::{MessageRule, RuleCommand, RuleRefused};
 pub use snapshot::SnapshotError;
 pub use state::Directory;
 pub use streams::{Retention, StoreChoice, Stream, StreamKind, StreamName};
-pub use topic_map::TopicMap;
+pub use topic_map::{Topic, TopicMap};
 pub use webhooks::{
     DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookRefused, WebhookReport,
     trim_letters,

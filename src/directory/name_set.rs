@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::packed::{RecordReader, put_varint, text};
-use super::page::{give_back, replace};
+use super::page::{replace, shrink};
 
 /// Size above which a block is split. A search reads half a leaf, and a node costs about 120 bytes
 /// beside its records.
@@ -68,7 +68,11 @@ impl<'a> Pair<'a> {
 fn records(block: &[u8]) -> impl Iterator<Item = (Range<usize>, Pair<'_>)> {
     let mut rest = RecordReader(block);
     std::iter::from_fn(move || {
-        let start = Some(block.len() - rest.0.len()).filter(|start| *start < block.len())?;
+        let start = block.len() - rest.0.len();
+        if start == block.len() {
+            return None;
+        }
+
         let length = rest.varint() as usize;
         let pair = Pair {
             bytes: rest.take(length),
@@ -91,6 +95,7 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
             .step_by(LINE_BYTES)
             .map(|byte| usize::from(*byte)),
     );
+
     match records(block).find(|(_, pair)| *pair >= wanted) {
         Some((place, pair)) if pair == wanted => Ok(place),
         other => Err(other.map_or(block.len(), |(place, _)| place.start)),
@@ -126,13 +131,17 @@ impl NameSet {
         put_varint(&mut record, pair.bytes.len() as u64);
         record.extend_from_slice(pair.bytes);
         put_varint(&mut record, pair.number);
-        let is_added = self
-            .edit(choose, |leaf| {
-                place(leaf).map(|at| replace(leaf, at..at, &record))
-            })
-            .is_some();
+
+        let is_added = self.edit(choose, |leaf| {
+            let Some(at) = place(leaf) else {
+                return false;
+            };
+            replace(leaf, at..at, &record);
+            true
+        });
         if is_added {
-            (self.len, self.bytes) = (self.len + 1, self.bytes + record.len());
+            self.len += 1;
+            self.bytes += record.len();
         }
         is_added
     }
@@ -142,13 +151,15 @@ impl NameSet {
         let cut = |leaf: &mut Vec<u8>| {
             let place = find(leaf, pair).ok()?;
             replace(leaf, place.clone(), &[]);
-            give_back(leaf);
+            shrink(leaf);
             Some(place.len())
         };
         let Some(bytes) = self.edit(|branch| branch.child_for(pair), cut) else {
             return false;
         };
-        (self.len, self.bytes) = (self.len - 1, self.bytes - bytes);
+
+        self.len -= 1;
+        self.bytes -= bytes;
         true
     }
 
@@ -160,13 +171,14 @@ impl NameSet {
     ) -> T {
         let root = Arc::make_mut(&mut self.root);
         let result = root.edit(&choose, change);
+
         if let Some(upper) = root.split() {
             let lower = Arc::new(std::mem::take(root));
             *root = Node {
                 block: SMALLEST.to_vec(),
                 children: vec![(0, lower)],
             };
-            root.adopt(1, upper);
+            root.insert_child(1, upper);
         } else if let [(_, only)] = &root.children[..] {
             self.root = Arc::clone(only);
         }
@@ -177,11 +189,13 @@ impl NameSet {
     pub(super) fn from(&self, first: Pair<'_>) -> impl Iterator<Item = Pair<'_>> + use<'_> {
         let (leaf, mut next) = self.leaf_of(first);
         let offset = find(leaf, first).map_or_else(|offset| offset, |place| place.start);
+
         let later = std::iter::from_fn(move || {
-            let leaf;
-            (leaf, next) = self.leaf_of(next?);
+            let (leaf, next_bound) = self.leaf_of(next?);
+            next = next_bound;
             Some(leaf)
         });
+
         std::iter::once(&leaf[offset..])
             .chain(later)
             .flat_map(records)
@@ -190,14 +204,13 @@ impl NameSet {
 
     /// Block in which a pair belongs, and the bound of the next one.
     fn leaf_of(&self, pair: Pair<'_>) -> (&[u8], Option<Pair<'_>>) {
-        let (mut node, mut next) = (&*self.root, None);
+        let mut node = &*self.root;
+        let mut next = None;
         while !node.children.is_empty() {
             let index = node.child_for(pair);
-            next = node
-                .children
-                .get(index + 1)
-                .map(|(offset, _)| node.bound(*offset))
-                .or(next);
+            if let Some((offset, _)) = node.children.get(index + 1) {
+                next = Some(node.bound(*offset));
+            }
             node = &node.children[index].1;
         }
         (&node.block, next)
@@ -250,6 +263,7 @@ impl Node {
                 .step_by(LINE_BYTES)
                 .map(|byte| usize::from(*byte)),
         );
+
         self.children[1..].partition_point(|(offset, _)| self.bound(*offset) <= pair)
     }
 
@@ -267,23 +281,27 @@ impl Node {
         if self.children.is_empty() {
             return change(&mut self.block);
         }
+
         let mut index = choose(self);
         let mut child = Arc::make_mut(&mut self.children[index].1);
         let result = child.edit(choose, change);
+
+        // A small child merges with a neighbour. The result may need a split again.
         if child.block.len() < BLOCK_BYTES_MIN || child.children.len() == 1 {
             index = index.saturating_sub(1);
-            let upper = self.disown(index + 1);
+            let upper = self.remove_child(index + 1);
             child = Arc::make_mut(&mut self.children[index].1);
             child.append(&upper);
         }
+
         if let Some(upper) = child.split() {
-            self.adopt(index + 1, upper);
+            self.insert_child(index + 1, upper);
         }
         result
     }
 
     /// Adds a child, whose first record becomes its bound.
-    fn adopt(&mut self, index: usize, child: Self) {
+    fn insert_child(&mut self, index: usize, child: Self) {
         let at = self
             .children
             .get(index)
@@ -291,17 +309,19 @@ impl Node {
         let (first, _) = records(&child.block)
             .next()
             .expect("both halves of a split have records");
+
         replace(&mut self.block, at..at, &child.block[first]);
         self.children.insert(index, (at, Arc::new(child)));
         self.locate_bounds();
     }
 
-    fn disown(&mut self, index: usize) -> Arc<Self> {
+    fn remove_child(&mut self, index: usize) -> Arc<Self> {
         let (start, child) = self.children.remove(index);
         let end = self
             .children
             .get(index)
             .map_or(self.block.len(), |(offset, _)| *offset);
+
         replace(&mut self.block, start..end, &[]);
         self.locate_bounds();
         child
@@ -319,13 +339,13 @@ impl Node {
         if self.block.len() <= BLOCK_BYTES_MAX {
             return None;
         }
-        let (places, min) = (
-            Vec::from_iter(records(&self.block).map(|(place, _)| place)),
-            self.records_min(),
-        );
+
+        let places = Vec::from_iter(records(&self.block).map(|(place, _)| place));
+        let min = self.records_min();
         if places.len() < 2 * min {
             return None;
         }
+
         let index = places
             .partition_point(|place| place.end <= self.block.len() / 2)
             .clamp(min, places.len() - min);
@@ -334,8 +354,9 @@ impl Node {
             block: self.block.split_off(places[index].start),
             children,
         };
+
         upper.locate_bounds();
-        give_back(&mut self.block);
+        shrink(&mut self.block);
         self.children.shrink_to_fit();
         Some(upper)
     }
@@ -351,6 +372,7 @@ impl Node {
         let (places, pairs): (Vec<_>, Vec<_>) = records(&self.block)
             .map(|(place, pair)| (place.start, pair))
             .unzip();
+
         let is_root = low == Pair::FIRST && high.is_none();
         let is_within = pairs
             .iter()
@@ -364,9 +386,11 @@ impl Node {
                 low.name()
             ));
         }
+
         if self.children.is_empty() {
             return Ok((pairs.len(), self.block.len()));
         }
+
         if pairs.first() != Some(&low)
             || !self.children.iter().map(|(offset, _)| offset).eq(&places)
         {
@@ -375,14 +399,16 @@ impl Node {
                 low.name()
             ));
         }
-        self.children
-            .iter()
-            .enumerate()
-            .try_fold((0, 0), |sum, (index, (_, child))| {
-                let (len, bytes) =
-                    child.check(pairs[index], pairs.get(index + 1).copied().or(high))?;
-                Ok((sum.0 + len, sum.1 + bytes))
-            })
+
+        let mut len = 0;
+        let mut bytes = 0;
+        for (index, (_, child)) in self.children.iter().enumerate() {
+            let child_high = pairs.get(index + 1).copied().or(high);
+            let (child_len, child_bytes) = child.check(pairs[index], child_high)?;
+            len += child_len;
+            bytes += child_bytes;
+        }
+        Ok((len, bytes))
     }
 }
 
@@ -415,14 +441,19 @@ mod tests {
     /// Changes a set of this many names at random. Returns the most levels that it had.
     fn agrees_with_a_tree(names: usize, name: fn(usize) -> String) -> usize {
         let mut rng = fastrand::Rng::with_seed(52);
-        let (mut set, mut model, mut levels) = (NameSet::default(), BTreeSet::<Key>::new(), 0);
+        let mut set = NameSet::default();
+        let mut model = BTreeSet::<Key>::new();
+        let mut levels = 0;
         for round in 0..12 {
             if round % 3 == 2 {
                 set = NameSet::default();
-                model.iter().for_each(|key| set.push(pair_of(key)));
+                for key in &model {
+                    set.push(pair_of(key));
+                }
                 set.check().unwrap();
             }
-            let (frozen, before) = (set.clone(), Vec::from_iter(model.iter().cloned()));
+            let frozen = set.clone();
+            let before = Vec::from_iter(model.iter().cloned());
             for _ in 0..10 * names {
                 let key = (
                     name(rng.usize(0..names)),

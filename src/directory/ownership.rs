@@ -57,7 +57,7 @@ pub(super) struct ContestEntry {
 pub(super) struct Rival {
     pub(super) id: ConnectionId,
     pub(super) connection: Arc<Connection>,
-    pub(super) standing: RivalState,
+    pub(super) state: RivalState,
 }
 
 /// State of a rival.
@@ -71,14 +71,27 @@ pub(super) enum RivalState {
     Pending,
 }
 
-/// Whether two claims of one user exclude each other.
-pub(super) fn overlap(a: (Per, &str), b: (Per, &str)) -> bool {
-    a.0 == Per::User || b.0 == Per::User || a.1 == b.1
+/// Claim to a whole user, or to one device of the user.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claim<'a> {
+    per: Per,
+    device: &'a str,
 }
 
-/// Whether a connection is within the scope of a claim, or has a claim that overlaps with it.
-fn is_claimed(own: Option<Per>, device: &str, claim: (Per, &str)) -> bool {
-    overlap((own.unwrap_or(Per::Device), device), claim)
+impl<'a> Claim<'a> {
+    pub(super) fn new(per: Per, device: &'a str) -> Self {
+        Self { per, device }
+    }
+
+    /// Scope of a connection. A connection without a claim still occupies its device.
+    pub(super) fn of_connection(per: Option<Per>, device: &'a str) -> Self {
+        Self::new(per.unwrap_or(Per::Device), device)
+    }
+
+    /// Whether two claims of one user exclude each other.
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        self.per == Per::User || other.per == Per::User || self.device == other.device
+    }
 }
 
 pub(super) fn ids_of(epoch: Epoch) -> RangeInclusive<ConnectionId> {
@@ -91,7 +104,7 @@ pub(super) fn ids_of(epoch: Epoch) -> RangeInclusive<ConnectionId> {
 impl Directory {
     /// Collects the connections that conflict with a claim: live ones with or without a claim of
     /// their own, hidden and waiting ones only with an overlapping claim.
-    pub(super) fn rivals(&self, user: &str, claim: (Per, &str)) -> Vec<Rival> {
+    pub(super) fn rivals(&self, user: &str, claim: Claim<'_>) -> Vec<Rival> {
         self.rivals_among(user, claim, false)
     }
 
@@ -99,75 +112,83 @@ impl Directory {
     pub(super) fn rivals_among(
         &self,
         user: &str,
-        claim: (Per, &str),
+        claim: Claim<'_>,
         claims_only: bool,
     ) -> Vec<Rival> {
-        let mut rivals = Vec::new();
-        if let Some(held) = self.users.get(hash_of(user), user, &self.pages) {
-            let is_served =
-                |epoch: Epoch| self.sessions.contains_key(&epoch) || self.keeps_claims(epoch);
-            let ids = match claim {
-                (Per::Device, device) => held.near(device, claims_only),
-                (Per::User, _) => {
-                    let epochs = held
-                        .runs()
-                        .map(|(epoch, _)| epoch)
-                        .filter(|epoch| is_served(*epoch));
-                    epochs
-                        .flat_map(|epoch| {
-                            held.serials(epoch)
-                                .map(move |serial| ConnectionId { epoch, serial })
-                        })
-                        .collect()
-                }
-            };
-            for (id, there) in ids
-                .into_iter()
-                .filter_map(|id| Some((id, self.pages.get(id)?)))
-            {
-                let live = self.sessions.contains_key(&id.epoch);
-                let blocks = live || (there.claim.is_some() && is_served(id.epoch));
-                if blocks && is_claimed(there.claim, there.device(), claim) {
-                    let standing = if live {
-                        RivalState::Live
-                    } else {
-                        RivalState::Hidden
-                    };
-                    rivals.push(Rival {
-                        id,
-                        connection: Arc::new(there.to_connection()),
-                        standing,
-                    });
-                }
+        let mut rivals = self.registered_rivals(user, claim, claims_only);
+        let Some(contest) = self.contests.get(user) else {
+            return rivals;
+        };
+
+        let mut add_if_rival = |id, connection: &Arc<Connection>, state| {
+            if Claim::of_connection(connection.claim, &connection.device).overlaps(claim) {
+                rivals.push(Rival {
+                    id,
+                    connection: Arc::clone(connection),
+                    state,
+                });
+            }
+        };
+
+        for shadow in &contest.shadows {
+            if shadow.connection.claim.is_some() && self.may_serve(shadow.id.epoch) {
+                add_if_rival(shadow.id, &shadow.connection, RivalState::Hidden);
             }
         }
-        if let Some(contest) = self.contests.get(user) {
-            let shadows = contest.shadows.iter().filter(|shadow| {
-                shadow.connection.claim.is_some()
-                    && (self.sessions.contains_key(&shadow.id.epoch)
-                        || self.keeps_claims(shadow.id.epoch))
-            });
-            let shadows = shadows.map(|shadow| (shadow.id, &shadow.connection, RivalState::Hidden));
-            let pending = contest
-                .pending
-                .iter()
-                .filter(|pending| self.sessions.contains_key(&pending.id.epoch));
-            let pending =
-                pending.map(|pending| (pending.id, &pending.connection, RivalState::Pending));
-            rivals.extend(
-                shadows
-                    .chain(pending)
-                    .filter(|(_, connection, _)| {
-                        is_claimed(connection.claim, &connection.device, claim)
-                    })
-                    .map(|(id, connection, standing)| Rival {
-                        id,
-                        connection: Arc::clone(connection),
-                        standing,
-                    }),
-            );
+        for pending in &contest.pending {
+            if self.sessions.contains_key(&pending.id.epoch) {
+                add_if_rival(pending.id, &pending.connection, RivalState::Pending);
+            }
         }
         rivals
+    }
+
+    /// Rivals in the pages: the live ones, and those of ended sessions that keep their claims.
+    fn registered_rivals(&self, user: &str, claim: Claim<'_>, claims_only: bool) -> Vec<Rival> {
+        let Some(of_user) = self.users.get(hash_of(user), user, &self.pages) else {
+            return Vec::new();
+        };
+
+        let candidates = match claim.per {
+            Per::Device => of_user.rival_candidates(claim.device, claims_only),
+            Per::User => of_user
+                .counts_by_session()
+                .filter(|(epoch, _)| self.may_serve(*epoch))
+                .flat_map(|(epoch, _)| {
+                    of_user
+                        .serials(epoch)
+                        .map(move |serial| ConnectionId { epoch, serial })
+                })
+                .collect(),
+        };
+
+        let mut rivals = Vec::new();
+        for id in candidates {
+            let Some(packed) = self.pages.get(id) else {
+                continue;
+            };
+            let state = if self.sessions.contains_key(&id.epoch) {
+                RivalState::Live
+            } else if packed.claim.is_some() && self.keeps_claims(id.epoch) {
+                RivalState::Hidden
+            } else {
+                continue;
+            };
+
+            if Claim::of_connection(packed.claim, packed.device()).overlaps(claim) {
+                rivals.push(Rival {
+                    id,
+                    connection: Arc::new(packed.to_connection()),
+                    state,
+                });
+            }
+        }
+        rivals
+    }
+
+    /// Whether the gateway of a session may still serve exclusive connections.
+    fn may_serve(&self, epoch: Epoch) -> bool {
+        self.sessions.contains_key(&epoch) || self.keeps_claims(epoch)
     }
 
     /// Whether a session has ended and its claims are not released yet.
@@ -176,43 +197,41 @@ impl Directory {
     }
 
     /// Whether a connection may still be served.
-    fn stands(&self, id: ConnectionId, shadows: &[SupersededConnection]) -> bool {
-        (self.sessions.contains_key(&id.epoch) || self.keeps_claims(id.epoch))
+    fn still_blocks(&self, id: ConnectionId, shadows: &[SupersededConnection]) -> bool {
+        self.may_serve(id.epoch)
             && (self.pages.get(id).is_some() || shadows.iter().any(|shadow| shadow.id == id))
     }
 
-    /// Asks a gateway to release a connection, unless it was asked before. Returns whether this is
-    /// the first request.
-    pub(super) fn ask(
+    /// Asks a gateway to release a connection, unless it was asked before.
+    pub(super) fn request_release(
         &mut self,
         id: ConnectionId,
         user: &Arc<str>,
         release: &Release,
         events: &mut Vec<Event>,
-    ) -> bool {
+    ) {
         let revision = self.revision;
         let involved = self.involved.entry(id).or_insert_with(|| ContestEntry {
             user: Arc::clone(user),
             asked: None,
         });
         if involved.asked.is_some() {
-            return false;
+            return;
         }
+
         involved.asked = Some((revision, release.clone()));
         if let Some(alive) = self.sessions.get(&id.epoch) {
-            let (user, gateway) = (Arc::clone(user), Arc::clone(&alive.session.gateway));
             events.push(Event::ReleaseAsked {
                 id,
-                user,
-                gateway,
+                user: Arc::clone(user),
+                gateway: Arc::clone(&alive.session.gateway),
                 release: release.clone(),
             });
         }
-        true
     }
 
     /// Lets a newcomer wait, and asks for the release of the connections that block it.
-    pub(super) fn wait(
+    pub(super) fn wait_for_takeover(
         &mut self,
         id: ConnectionId,
         newcomer: Arc<Connection>,
@@ -227,9 +246,10 @@ impl Directory {
                 asked: None,
             },
         );
+
         for rival in rivals {
             if self.sessions.contains_key(&rival.id.epoch) {
-                self.ask(rival.id, &user, &Release::superseded(), events);
+                self.request_release(rival.id, &user, &Release::superseded(), events);
             } else {
                 self.involved
                     .entry(rival.id)
@@ -239,6 +259,7 @@ impl Directory {
                     });
             }
         }
+
         let waits_for = rivals.iter().map(|rival| rival.id).collect();
         let contest = self.contests.entry(user).or_default();
         Arc::make_mut(contest).pending.push(WaitingConnection {
@@ -250,14 +271,14 @@ impl Directory {
 
     /// Records that a gateway may still serve a superseded connection, and asks the gateway to
     /// release it.
-    pub(super) fn shade(
+    pub(super) fn keep_superseded(
         &mut self,
         id: ConnectionId,
         connection: Arc<Connection>,
         events: &mut Vec<Event>,
     ) {
         let user = Arc::clone(&connection.user);
-        self.ask(id, &user, &Release::superseded(), events);
+        self.request_release(id, &user, &Release::superseded(), events);
         Arc::make_mut(self.contests.entry(user).or_default())
             .shadows
             .push(SupersededConnection { id, connection });
@@ -265,11 +286,16 @@ impl Directory {
 
     /// Removes a waiting connection that a newer one supersedes, and asks its gateway to give it
     /// up.
-    pub(super) fn outbid(&mut self, id: ConnectionId, user: &Arc<str>, events: &mut Vec<Event>) {
+    pub(super) fn supersede_waiting(
+        &mut self,
+        id: ConnectionId,
+        user: &Arc<str>,
+        events: &mut Vec<Event>,
+    ) {
         self.change_contest(user, |contest| {
             contest.pending.retain(|pending| pending.id != id)
         });
-        self.ask(id, user, &Release::superseded(), events);
+        self.request_release(id, user, &Release::superseded(), events);
     }
 
     /// Removes a connection that is neither served nor waiting any more from its contest. Returns
@@ -284,49 +310,43 @@ impl Directory {
     }
 
     /// Grants all waiting connections that nothing blocks any more, in order of arrival.
-    pub(super) fn settle(
+    pub(super) fn grant_unblocked(
         &mut self,
         user: &Arc<str>,
         counts: &mut SessionDeltas,
     ) -> Vec<(ConnectionId, Arc<Connection>)> {
-        let Some(mut contest) = self
-            .contests
-            .get(user)
-            .map(|contest| Contest::clone(contest))
-        else {
+        let Some(contest) = self.contests.get(user) else {
             return Vec::new();
         };
+        let mut contest = Contest::clone(contest);
+
         let mut granted = Vec::new();
         let Contest { pending, shadows } = &mut contest;
         pending.retain_mut(|pending| {
-            pending.waits_for.retain(|id| self.stands(*id, shadows));
-            let goes =
+            pending
+                .waits_for
+                .retain(|id| self.still_blocks(*id, shadows));
+            let is_granted =
                 pending.waits_for.is_empty() && self.sessions.contains_key(&pending.id.epoch);
-            if goes {
+            if is_granted {
                 granted.push((pending.id, Arc::clone(&pending.connection)));
             }
-            !goes
+            !is_granted
         });
         self.change_contest(user, |before| *before = contest);
-        let revision = self.revision;
+
+        for (id, connection) in &mut granted {
+            self.involved.remove(id);
+            Arc::make_mut(connection).granted = self.revision;
+            self.add_connection(*id, connection, hash_of(user));
+            counts.opened(id.epoch, connection);
+        }
         granted
-            .into_iter()
-            .map(|(id, connection)| {
-                self.involved.remove(&id);
-                let connection = Arc::new(Connection {
-                    granted: revision,
-                    ..Arc::unwrap_or_clone(connection)
-                });
-                self.add(id, &connection, hash_of(user));
-                counts.opened(id.epoch, &connection);
-                (id, connection)
-            })
-            .collect()
     }
 
     /// Adds the events of granted connections. `first` says whether the user was offline before
     /// them.
-    pub(super) fn tell_granted(
+    pub(super) fn emit_opened(
         &self,
         granted: Vec<(ConnectionId, Arc<Connection>)>,
         mut first: bool,
@@ -353,6 +373,7 @@ impl Directory {
         let Some(contest) = self.contests.get_mut(user) else {
             return;
         };
+
         let contest = Arc::make_mut(contest);
         change(contest);
         if contest.pending.is_empty() && contest.shadows.is_empty() {

@@ -82,14 +82,16 @@ impl<'a> PackedConnection<'a> {
         out: &mut Vec<u8>,
     ) {
         let remote = Remote::of(connection.remote.as_deref());
-        let is_first = connection.meta_version == 1;
-        let meta = connection.meta.as_ref().map_or(0, |_| META);
+        let has_version = connection.meta_version != 1;
+        let version = if has_version { META_VERSION } else { 0 };
+        let meta = if connection.meta.is_some() { META } else { 0 };
         let claim = match connection.claim {
             None => 0,
             Some(Per::User) => CLAIM_USER,
             Some(Per::Device) => CLAIM_DEVICE,
         };
-        out.push(remote_form(remote) | meta | claim | if is_first { 0 } else { META_VERSION });
+        out.push(remote_form(remote) | meta | claim | version);
+
         put_text(out, &connection.user);
         if let Some(code) = devices.code(&connection.device) {
             out.push(code);
@@ -97,16 +99,15 @@ impl<'a> PackedConnection<'a> {
             out.push(OWN_TEXT);
             put_text(out, &connection.device);
         }
-        put_varint(out, zigzag(connection.granted.wrapping_sub(base.granted)));
-        put_varint(
-            out,
-            zigzag(
-                connection
-                    .connected_at_ms
-                    .wrapping_sub(base.connected_at_ms),
-            ),
-        );
-        if !is_first {
+
+        let granted = connection.granted.wrapping_sub(base.granted);
+        let connected_at = connection
+            .connected_at_ms
+            .wrapping_sub(base.connected_at_ms);
+        put_varint(out, zigzag(granted));
+        put_varint(out, zigzag(connected_at));
+
+        if has_version {
             put_varint(out, u64::from(connection.meta_version));
         }
         put_remote(out, remote);
@@ -117,13 +118,16 @@ impl<'a> PackedConnection<'a> {
     pub(super) fn read(bytes: &'a [u8], base: TimeBase, devices: &'a Interner) -> Self {
         let mut rest = RecordReader(bytes);
         let flags = rest.byte();
+
         let user = rest.text();
         let device = match rest.byte() {
             OWN_TEXT => Device::Own(rest.text()),
             code => Device::Known(devices.text(code)),
         };
+
         let granted = base.granted.wrapping_add(unzigzag(rest.varint()));
         let connected_at_ms = base.connected_at_ms.wrapping_add(unzigzag(rest.varint()));
+
         let meta_version = if flags & META_VERSION == 0 {
             1
         } else {
@@ -136,6 +140,7 @@ impl<'a> PackedConnection<'a> {
             CLAIM_USER => Some(Per::User),
             _ => Some(Per::Device),
         };
+
         Self {
             user,
             device,
@@ -451,7 +456,8 @@ mod tests {
 
     #[test]
     fn a_usual_connection_takes_few_bytes_beside_its_user() {
-        let (base, mut devices) = (TimeBase::of(&usual()), Interner::default());
+        let base = TimeBase::of(&usual());
+        let mut devices = Interner::default();
         let later = Connection {
             granted: usual().granted + 60,
             connected_at_ms: usual().connected_at_ms + 8000,

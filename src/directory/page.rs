@@ -115,28 +115,32 @@ impl Page {
     pub(super) fn put(&mut self, low: u8, connection: &Connection, devices: &mut Interner) {
         let mut record = Vec::with_capacity(RECORD_BYTES_USUAL);
         PackedConnection::pack(connection, self.base, devices, &mut record);
+
         let rank = self.rank(low);
-        if !self.holds(low) {
-            // Adds an empty record first, then its contents.
-            make_room(&mut self.bytes, record.len() + END_BYTES);
-            let (field, start) = (self.end_field(rank), self.start(rank));
-            replace(&mut self.bytes, field..field, &encode_end(start));
-            self.present |= 1 << low;
-            self.set_record(rank, start..start, &record);
-        } else {
+        if self.holds(low) {
             self.set_record(rank, self.start(rank)..self.end(rank), &record);
-            give_back(&mut self.bytes);
+            shrink(&mut self.bytes);
+            return;
         }
+
+        // Adds an empty record first, then its contents.
+        make_room(&mut self.bytes, record.len() + END_BYTES);
+        let field = self.end_field(rank);
+        let start = self.start(rank);
+        replace(&mut self.bytes, field..field, &encode_end(start));
+        self.present |= 1 << low;
+        self.set_record(rank, start..start, &record);
     }
 
     /// Removes an existing connection.
     pub(super) fn remove(&mut self, low: u8) {
         let rank = self.rank(low);
         self.set_record(rank, self.start(rank)..self.end(rank), &[]);
+
         let field = self.end_field(rank);
         replace(&mut self.bytes, field..field + END_BYTES, &[]);
         self.present &= !(1 << low);
-        give_back(&mut self.bytes);
+        shrink(&mut self.bytes);
     }
 
     /// Checks that the records are in order and fill the space before the offsets.
@@ -170,12 +174,8 @@ impl Page {
 
     fn end(&self, rank: usize) -> usize {
         let field = self.end_field(rank);
-        let [a, b, c] = [
-            self.bytes[field],
-            self.bytes[field + 1],
-            self.bytes[field + 2],
-        ];
-        u32::from_le_bytes([a, b, c, 0]) as usize
+        let bytes = &self.bytes[field..field + END_BYTES];
+        u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]) as usize
     }
 
     /// Position of the end offset of a record.
@@ -185,10 +185,13 @@ impl Page {
 
     /// Replaces the bytes of a record, and adjusts its end offset and all later ones.
     fn set_record(&mut self, rank: usize, old: Range<usize>, new: &[u8]) {
-        let (before, after) = (old.len(), new.len());
+        let before = old.len();
+        let after = new.len();
         replace(&mut self.bytes, old, new);
+
         for rank in rank..self.len() {
-            let (field, end) = (self.end_field(rank), self.end(rank) + after - before);
+            let field = self.end_field(rank);
+            let end = self.end(rank) + after - before;
             self.bytes[field..field + END_BYTES].copy_from_slice(&encode_end(end));
         }
     }
@@ -202,12 +205,14 @@ fn encode_end(end: usize) -> [u8; END_BYTES] {
 
 /// Replaces a range of bytes, and moves the bytes after it.
 pub(super) fn replace(bytes: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
-    let (before, end) = (bytes.len(), old.start + new.len());
+    let before = bytes.len();
+    let end = old.start + new.len();
     let after = before - old.len() + new.len();
     if after > before {
         make_room(bytes, after - before);
         bytes.resize(after, 0);
     }
+
     bytes.copy_within(old.end..before, end);
     bytes[old.start..end].copy_from_slice(new);
     bytes.truncate(after);
@@ -222,7 +227,7 @@ fn make_room(bytes: &mut Vec<u8>, more: usize) {
 /// Shrinks the block by moving it to a smaller one. Shrinking in place would leave a hole after it,
 /// too small for a growing page: after some hours of connects and disconnects such holes can take
 /// twice as much memory as the connections.
-pub(super) fn give_back(bytes: &mut Vec<u8>) {
+pub(super) fn shrink(bytes: &mut Vec<u8>) {
     let fitting = capacity_for(bytes.len());
     if bytes.capacity() > fitting + fitting / 4 {
         let mut smaller = Vec::with_capacity(fitting);

@@ -62,30 +62,32 @@ pub(super) struct Pages {
 impl Pages {
     /// Reads a connection in place.
     pub(super) fn get(&self, id: ConnectionId) -> Option<PackedConnection<'_>> {
-        let place = self.place(id)?;
-        Some(self.page(place).get(place.low(), &self.devices))
+        let location = self.location(id)?;
+        Some(self.page(location).get(location.low(), &self.devices))
     }
 
     /// Location of a connection.
-    pub(super) fn place(&self, id: ConnectionId) -> Option<Location> {
+    pub(super) fn location(&self, id: ConnectionId) -> Option<Location> {
         let number = *self.numbers.get(&PageKey::of(id))?;
-        let place = Location::new(number, low_of(id.serial));
-        self.page(place).holds(place.low()).then_some(place)
+        let location = Location::new(number, low_of(id.serial));
+        self.page(location)
+            .holds(location.low())
+            .then_some(location)
     }
 
     /// Reads the connection at a location, which must be in use.
-    pub(super) fn at(&self, place: Location) -> PackedConnection<'_> {
-        self.page(place).get(place.low(), &self.devices)
+    pub(super) fn at(&self, location: Location) -> PackedConnection<'_> {
+        self.page(location).get(location.low(), &self.devices)
     }
 
     /// Id of the connection at a location.
-    pub(super) fn id_at(&self, place: Location) -> ConnectionId {
-        self.page(place).key.id(place.low())
+    pub(super) fn id_at(&self, location: Location) -> ConnectionId {
+        self.page(location).key.id(location.low())
     }
 
     /// Whether the connection at a location belongs to a user.
-    pub(super) fn user_is(&self, place: Location, user: &str) -> bool {
-        self.page(place).user_is(place.low(), user)
+    pub(super) fn user_is(&self, location: Location, user: &str) -> bool {
+        self.page(location).user_is(location.low(), user)
     }
 
     /// Name of a device, shared with other connections if it is a common one.
@@ -96,11 +98,11 @@ impl Pages {
     /// Adds a connection, or replaces its data.
     pub(super) fn put(&mut self, id: ConnectionId, connection: &Connection) -> Location {
         let key = PageKey::of(id);
-        let number = self
-            .numbers
-            .get(&key)
-            .copied()
-            .unwrap_or_else(|| self.add_page(key, connection));
+        let number = match self.numbers.get(&key) {
+            Some(number) => *number,
+            None => self.add_page(key, connection),
+        };
+
         let page = page_mut(&mut self.table, number);
         let before = page.bytes();
         page.put(low_of(id.serial), connection, &mut self.devices);
@@ -109,12 +111,13 @@ impl Pages {
     }
 
     /// Removes the connection at a location, which must be in use.
-    pub(super) fn remove(&mut self, place: Location) {
-        let number = place.page();
+    pub(super) fn remove(&mut self, location: Location) {
+        let number = location.page();
         let page = page_mut(&mut self.table, number);
         let before = page.bytes();
-        page.remove(place.low());
+        page.remove(location.low());
         self.bytes = self.bytes - before as u64 + page.bytes() as u64;
+
         if page.len() == 0 {
             // The page was emptied and is removed, so that empty pages never accumulate.
             self.numbers.remove(&page.key);
@@ -122,7 +125,8 @@ impl Pages {
             self.free.push_back(number);
         }
         if self.numbers.is_empty() {
-            (self.table, self.free) = (Vector::new(), Vector::new());
+            self.table = Vector::new();
+            self.free = Vector::new();
         }
     }
 
@@ -137,13 +141,13 @@ impl Pages {
             epoch,
             serial: from.unwrap_or(Serial::MAX),
         });
+        let end = PageKey {
+            epoch,
+            number: u64::MAX,
+        };
+
         self.numbers
-            .range(
-                start..=PageKey {
-                    epoch,
-                    number: u64::MAX,
-                },
-            )
+            .range(start..=end)
             .flat_map(|(_, number)| self.numbered(*number).iter(&self.devices))
             .skip_while(move |(id, _)| from.is_none_or(|from| id.serial < from))
     }
@@ -175,17 +179,21 @@ impl Pages {
             page.check()?;
             bytes += page.bytes() as u64;
         }
+
         let pages = self.table.iter().flatten().count();
         let is_free = |number: &usize| self.table.get(*number).is_some_and(Option::is_none);
         if pages != self.numbers.len()
             || pages + self.free.len() != self.table.len()
             || !self.free.iter().all(is_free)
         {
-            let (known, free, all) = (self.numbers.len(), self.free.len(), self.table.len());
+            let known = self.numbers.len();
+            let free = self.free.len();
+            let all = self.table.len();
             return Err(format!(
                 "{pages} pages are counted as {known}; {free} of {all} are free"
             ));
         }
+
         if bytes != self.bytes {
             return Err(format!(
                 "{bytes} bytes of pages are counted as {}",
@@ -204,12 +212,13 @@ impl Pages {
             self.table.push_back(page);
             self.table.len() - 1
         };
+
         self.numbers.insert(key, number);
         number
     }
 
-    fn page(&self, place: Location) -> &Page {
-        self.numbered(place.page())
+    fn page(&self, location: Location) -> &Page {
+        self.numbered(location.page())
     }
 
     fn numbered(&self, number: usize) -> &Page {

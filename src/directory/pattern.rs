@@ -24,7 +24,9 @@ impl Pattern {
         let mut pattern = String::with_capacity(text.len() + value.len());
         for (position, part) in text.split(placeholder).enumerate() {
             if position > 0 {
-                value.chars().for_each(|c| push_literal(&mut pattern, c));
+                for c in value.chars() {
+                    push_literal(&mut pattern, c);
+                }
             }
             push_pattern(&mut pattern, part);
         }
@@ -41,6 +43,7 @@ impl Pattern {
         let Some(last) = parts.next_back() else {
             return rest.is_empty();
         };
+
         // Between two stars, the leftmost match is as good as any other.
         for part in parts {
             let Some((_, after)) = rest.split_once(part) else {

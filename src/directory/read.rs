@@ -11,6 +11,7 @@ use super::ownership::ids_of;
 use super::packed::PackedConnection;
 use super::sessions::SessionState;
 use super::state::Directory;
+use super::topic_map::Topic;
 use super::users::hash_of;
 use super::webhooks::DeadLetter;
 
@@ -76,15 +77,6 @@ pub struct BannedUser<'a> {
     pub ban: &'a Ban,
 }
 
-/// Topic with the live sessions that have subscribers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Topic {
-    /// Name of the topic.
-    pub topic: Arc<str>,
-    /// Epochs of the sessions, in order.
-    pub sessions: Vec<Epoch>,
-}
-
 /// Process that opened the latest session with the name of a gateway, whether or not that session
 /// is live.
 #[derive(Debug, Clone, Copy)]
@@ -120,10 +112,13 @@ impl Directory {
         let Some(held) = self.users.get(hash_of(user), user, &self.pages) else {
             return Vec::new();
         };
+
         let mut found: Vec<_> = held
-            .places(&self.pages)
-            .filter_map(|(id, place)| Some((id, place, &self.sessions.get(&id.epoch)?.session)))
-            .map(|(id, place, session)| live_connection(id, self.pages.at(place), session))
+            .locations(&self.pages)
+            .filter_map(|(id, location)| {
+                Some((id, location, &self.sessions.get(&id.epoch)?.session))
+            })
+            .map(|(id, location, session)| live_connection(id, self.pages.at(location), session))
             .collect();
         found.sort_unstable_by_key(|live| (live.connection.granted, live.id));
         found
@@ -133,7 +128,7 @@ impl Directory {
     pub fn is_online(&self, user: &str) -> bool {
         self.users
             .get(hash_of(user), user, &self.pages)
-            .is_some_and(|held| self.live_of(&held) > 0)
+            .is_some_and(|held| self.count_live(&held) > 0)
     }
 
     /// A live connection.
@@ -196,6 +191,7 @@ impl Directory {
             .then(|| self.involved.range(ids_of(epoch)))
             .into_iter()
             .flatten();
+
         involved.filter_map(|(id, involved)| {
             involved.asked.as_ref().map(|(since, release)| Asked {
                 id: *id,
@@ -211,6 +207,7 @@ impl Directory {
             .involved
             .get(&id)
             .and_then(|involved| self.contests.get(&involved.user));
+
         let waits =
             contest.is_some_and(|contest| contest.pending.iter().any(|pending| pending.id == id));
         waits && self.sessions.contains_key(&id.epoch)
@@ -369,17 +366,16 @@ impl Directory {
     fn is_last_of_ended(&self, id: ConnectionId, user: &str) -> bool {
         let held = self.users.get(hash_of(user), user, &self.pages);
         held.is_some_and(|held| {
-            held.serials(id.epoch).next_back() == Some(id.serial) && self.live_of(&held) == 0
+            held.serials(id.epoch).next_back() == Some(id.serial) && self.count_live(&held) == 0
         })
     }
 
     /// Totals of the directory.
     pub fn stats(&self) -> Stats {
-        let (users, sessions) = (self.users.len() as u64, self.sessions.len() as u64);
         Stats {
             connections: self.live,
-            users,
-            sessions,
+            users: self.users.len() as u64,
+            sessions: self.sessions.len() as u64,
         }
     }
 
@@ -389,16 +385,15 @@ impl Directory {
         const SESSION_BYTES: u64 = 512;
         // From the sizes of the structures: a contest with its two connections, a ban, or a webhook
         // without its dead letters.
-        const INVOLVED_BYTES: u64 = 256;
-        let sessions = (self.sessions.len() + self.gateways.len()) as u64;
+        const ENTRY_BYTES: u64 = 256;
         // A key, an audit record or an app, without its texts.
         const RECORD_BYTES: u64 = 384;
+
         let letters = self
             .webhooks
             .values()
             .flat_map(|known| &known.letters)
             .map(DeadLetter::bytes);
-        let records = (self.keys.len() + self.audit.len() + self.apps.len()) as u64;
         let texts = self
             .keys
             .iter()
@@ -409,18 +404,24 @@ impl Directory {
             .values()
             .flat_map(|alive| alive.window.done())
             .map(|done| done.ops.len());
+
+        let variable_bytes = letters.sum::<usize>()
+            + texts.sum::<usize>()
+            + outcomes.sum::<usize>() * size_of::<OpOutcome>();
+
+        let sessions = self.sessions.len() + self.gateways.len();
+        let entries =
+            self.involved.len() + self.bans.len() + self.revocations.len() + self.webhooks.len();
+        let records = self.keys.len() + self.audit.len() + self.apps.len();
+
         self.pages.state_bytes()
             + self.users.state_bytes()
-            + sessions * SESSION_BYTES
             + self.topics.state_bytes()
             + self.members.0.state_bytes()
-            + (self.involved.len() + self.bans.len() + self.revocations.len() + self.webhooks.len())
-                as u64
-                * INVOLVED_BYTES
-            + records * RECORD_BYTES
-            + (letters.sum::<usize>()
-                + texts.sum::<usize>()
-                + outcomes.sum::<usize>() * size_of::<OpOutcome>()) as u64
+            + sessions as u64 * SESSION_BYTES
+            + entries as u64 * ENTRY_BYTES
+            + records as u64 * RECORD_BYTES
+            + variable_bytes as u64
     }
 }
 

@@ -8,43 +8,51 @@ use super::command::{Handover, Per, Policy, Reason, Register};
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::limits::is_optional_name;
 use super::outcome::{Connection, Event, Invalid, OpOutcome, OpRefused, Owner};
-use super::ownership::{Rival, RivalState};
+use super::ownership::{Claim, Rival, RivalState};
 use super::state::{Directory, check_text};
 use super::users::hash_of;
 
 /// Decision about the registration of a newcomer.
 enum RegistrationDecision {
     /// Granted at once. Connections that wait for the same claim are superseded.
-    Free,
+    Grant,
     /// The newcomer waits until the owners are released.
-    Taken,
+    Wait,
     /// Granted at once; the owners are superseded.
-    Cleared,
+    Supersede,
 }
 
 impl Directory {
     pub(super) fn register(
         &mut self,
-        work: &mut BatchContext<'_>,
+        context: &mut BatchContext<'_>,
         register: &Register,
     ) -> Result<OpOutcome, OpRefused> {
         self.check_register(register).map_err(OpRefused::Invalid)?;
-        let id = work.id(register.serial);
-        if work.last_serial.is_some_and(|last| register.serial <= last) {
+
+        let id = context.id(register.serial);
+        if context
+            .last_serial
+            .is_some_and(|last| register.serial <= last)
+        {
             return self.repeated(id, register).ok_or(OpRefused::SerialReused);
         }
-        work.last_serial = Some(register.serial);
+        // A refused registration uses up its serial, too, so that a late copy can't succeed.
+        context.last_serial = Some(register.serial);
+
         if let Some(banned) = self.bans.get(&register.user) {
             return Err(OpRefused::Banned(Box::new(banned.ban.clone())));
         }
+
         let claim = register.policy.claim();
         let mut rivals = match claim {
-            Some(per) => self.rivals(&register.user, (per, &register.device)),
+            Some(per) => self.rivals(&register.user, Claim::new(per, &register.device)),
             None => Vec::new(),
         };
         self.check_quota(register, &rivals)?;
         let hash = hash_of(&register.user);
-        let place = self.place(work, register, hash, &mut rivals)?;
+        let decision = self.decide(context, register, hash, &mut rivals)?;
+
         let connection = Arc::new(Connection {
             user: Arc::clone(&register.user),
             device: self.pages.share_device(&register.device),
@@ -55,27 +63,31 @@ impl Directory {
             meta_version: 1,
             claim,
         });
+
         let (pending, others): (Vec<_>, Vec<_>) = rivals
             .into_iter()
-            .partition(|rival| rival.standing == RivalState::Pending);
+            .partition(|rival| rival.state == RivalState::Pending);
         for rival in pending {
-            self.outbid(rival.id, &connection.user, work.events);
+            self.supersede_waiting(rival.id, &connection.user, context.events);
         }
-        if let RegistrationDecision::Taken = place {
-            self.wait(id, connection, &others, work.events);
+
+        if let RegistrationDecision::Wait = decision {
+            self.wait_for_takeover(id, connection, &others, context.events);
             return Ok(OpOutcome::Pending);
         }
-        let held = self.users.get(hash, &connection.user, &self.pages);
-        let first = held.is_none_or(|held| self.live_of(&held) == 0);
-        let superseded = if let RegistrationDecision::Cleared = place {
-            self.clear(work, &others)
+
+        let of_user = self.users.get(hash, &connection.user, &self.pages);
+        let first = of_user.is_none_or(|of_user| self.count_live(&of_user) == 0);
+        let superseded = if let RegistrationDecision::Supersede = decision {
+            self.supersede_owners(context, &others)
         } else {
             Box::default()
         };
-        self.add(id, &connection, hash);
-        work.counts.opened(id.epoch, &connection);
-        let gateway = Arc::clone(&work.gateway);
-        work.events.push(Event::Opened {
+
+        self.add_connection(id, &connection, hash);
+        context.counts.opened(id.epoch, &connection);
+        let gateway = Arc::clone(&context.gateway);
+        context.events.push(Event::Opened {
             id,
             connection,
             gateway,
@@ -89,77 +101,76 @@ impl Directory {
 
     /// Outcome of a registration whose serial was used before, if the connection is the same.
     fn repeated(&self, id: ConnectionId, register: &Register) -> Option<OpOutcome> {
-        if let Some(there) = self.pages.get(id) {
-            let (granted, superseded) = (there.granted, Box::default());
+        if let Some(packed) = self.pages.get(id) {
             let same = is_repeated(
-                there.user,
-                there.device(),
-                there.meta,
-                there.meta_version,
+                packed.user,
+                packed.device(),
+                packed.meta,
+                packed.meta_version,
                 register,
             );
             return same.then_some(OpOutcome::Registered {
-                granted,
-                superseded,
+                granted: packed.granted,
+                superseded: Box::default(),
             });
         }
+
         let contest = self.contests.get(&register.user)?;
-        let waits = contest.pending.iter().find(|pending| pending.id == id)?;
+        let waiting = contest.pending.iter().find(|pending| pending.id == id)?;
         let Connection {
             user,
             device,
             meta,
             meta_version,
             ..
-        } = &*waits.connection;
+        } = &*waiting.connection;
         is_repeated(user, device, meta.as_deref(), *meta_version, register)
             .then_some(OpOutcome::Pending)
     }
 
     /// Applies the policy of the newcomer to the existing connections.
-    fn place(
+    fn decide(
         &mut self,
-        work: &BatchContext<'_>,
+        context: &BatchContext<'_>,
         register: &Register,
         hash: u64,
         rivals: &mut Vec<Rival>,
     ) -> Result<RegistrationDecision, OpRefused> {
         if let Some(since) = register.since {
-            self.recognise(work, register, since, rivals);
+            self.drop_own_former_connection(context, register, since, rivals);
             self.check_since(register, since, rivals)?;
         }
+
         match register.policy {
             Policy::Multi { max, per } => {
+                let is_full = |per| self.count(register, hash, per) >= max as usize;
                 // The count of the user takes no search, and no device has more.
-                if [Per::User, per]
-                    .into_iter()
-                    .all(|per| self.count(register, hash, per) >= max as usize)
-                {
+                if is_full(Per::User) && is_full(per) {
                     Err(OpRefused::ConnectionLimit { max })
                 } else {
-                    Ok(RegistrationDecision::Free)
+                    Ok(RegistrationDecision::Grant)
                 }
             }
             // The socket owned the claim before, and no other connection has taken it. The
             // remaining rivals existed beside it.
-            _ if register.since.is_some() => Ok(RegistrationDecision::Free),
+            _ if register.since.is_some() => Ok(RegistrationDecision::Grant),
             // Clients of a drained gateway were told to leave, or will be. They must not be refused
             // because of their own old connection.
             Policy::OldestWins { .. } => match rivals.iter().find(|rival| !self.yields(rival)) {
                 Some(rival) => Err(OpRefused::Conflict {
                     owner: Box::new(self.owner(rival)),
                 }),
-                None if rivals.is_empty() => Ok(RegistrationDecision::Free),
-                None => Ok(RegistrationDecision::Taken),
+                None if rivals.is_empty() => Ok(RegistrationDecision::Grant),
+                None => Ok(RegistrationDecision::Wait),
             },
             Policy::NewestWins { handover, .. } => {
                 let taken = rivals
                     .iter()
-                    .any(|rival| rival.standing != RivalState::Pending);
+                    .any(|rival| rival.state != RivalState::Pending);
                 Ok(match handover {
-                    Handover::Wait if taken => RegistrationDecision::Taken,
-                    Handover::Immediate if taken => RegistrationDecision::Cleared,
-                    _ => RegistrationDecision::Free,
+                    Handover::Wait if taken => RegistrationDecision::Wait,
+                    Handover::Immediate if taken => RegistrationDecision::Supersede,
+                    _ => RegistrationDecision::Grant,
                 })
             }
         }
@@ -167,20 +178,20 @@ impl Directory {
 
     /// Recognises the own former connection of a socket that moves to a new session of the same
     /// process, so that the socket does not block itself. The memory of that connection is freed.
-    fn recognise(
+    fn drop_own_former_connection(
         &mut self,
-        work: &BatchContext<'_>,
+        context: &BatchContext<'_>,
         register: &Register,
         since: Revision,
         rivals: &mut Vec<Rival>,
     ) {
         let own = rivals.iter().position(|rival| {
             let of_process = self.ended.get(&rival.id.epoch).is_some_and(|ended| {
-                ended.session.gateway == work.gateway && ended.session.nonce == work.nonce
+                ended.session.gateway == context.gateway && ended.session.nonce == context.nonce
             });
             let connection = &rival.connection;
             of_process
-                && rival.standing == RivalState::Hidden
+                && rival.state == RivalState::Hidden
                 && connection.granted == since
                 && connection.claim == register.policy.claim()
                 && connection.device == register.device
@@ -188,10 +199,11 @@ impl Directory {
         });
         let Some(own) = own else { return };
         let id = rivals.remove(own).id;
+
         // If a newcomer waits for this connection, the newcomer has won: the connection stays, and
         // its reclaim grants the newcomer.
         if !self.involved.contains_key(&id) {
-            self.take(id);
+            self.remove_connection(id);
             if let Some(ended) = self.ended.get_mut(&id.epoch) {
                 ended.held -= 1;
             }
@@ -210,7 +222,8 @@ impl Directory {
             // A socket without a claim can exist beside others, but not beside a connection that
             // claimed its user or device in the meantime.
             Policy::Multi { .. } => {
-                let all = self.rivals_among(&register.user, (Per::Device, &register.device), true);
+                let device = Claim::new(Per::Device, &register.device);
+                let all = self.rivals_among(&register.user, device, true);
                 let claims = |rival: &&Rival| {
                     rival.connection.claim.is_some() && rival.connection.granted > since
                 };
@@ -228,43 +241,48 @@ impl Directory {
                 );
                 let is_behind = |rival: &Rival| {
                     immediate
-                        && rival.standing == RivalState::Hidden
+                        && rival.state == RivalState::Hidden
                         && rival.connection.granted <= since
                 };
                 let claims = |rival: &&Rival| rival.connection.claim.is_some() && !is_behind(rival);
                 rivals.iter().find(claims).map(|rival| rival.id)
             }
         };
-        by.map_or(Ok(()), |by| Err(OpRefused::Superseded { by }))
+
+        match by {
+            Some(by) => Err(OpRefused::Superseded { by }),
+            None => Ok(()),
+        }
     }
 
     /// Whether a rival gives way to every newcomer, whatever the policy.
     fn yields(&self, rival: &Rival) -> bool {
-        rival.standing == RivalState::Live && self.is_drained(rival.id.epoch)
+        rival.state == RivalState::Live && self.is_drained(rival.id.epoch)
     }
 
     /// Counts the live connections that limit a newcomer. Those of drained gateways do not count:
     /// their clients are about to leave, and connect elsewhere before they do.
     fn count(&self, register: &Register, hash: u64, per: Per) -> usize {
-        let Some(held) = self.users.get(hash, &register.user, &self.pages) else {
+        let Some(of_user) = self.users.get(hash, &register.user, &self.pages) else {
             return 0;
         };
+
         let counts = |epoch: &Epoch| self.sessions.contains_key(epoch) && !self.is_drained(*epoch);
         match per {
-            Per::User => held
-                .runs()
+            Per::User => of_user
+                .counts_by_session()
                 .filter(|(epoch, _)| counts(epoch))
                 .map(|(_, count)| count)
                 .sum(),
             Per::Device => {
-                let ids = held
-                    .near(&register.device, false)
+                let ids = of_user
+                    .rival_candidates(&register.device, false)
                     .into_iter()
                     .filter(|id| counts(&id.epoch));
                 ids.filter(|id| {
                     self.pages
                         .get(*id)
-                        .is_some_and(|there| there.device() == &*register.device)
+                        .is_some_and(|packed| packed.device() == &*register.device)
                 })
                 .count()
             }
@@ -286,10 +304,11 @@ impl Directory {
         let Rival {
             id,
             connection,
-            standing,
+            state,
         } = rival;
         let alive = self.sessions.get(&id.epoch).map(|alive| &alive.session);
         let session = alive.or_else(|| self.ended.get(&id.epoch).map(|ended| &ended.session));
+
         Owner {
             id: *id,
             gateway: session
@@ -297,24 +316,31 @@ impl Directory {
                 .unwrap_or_default(),
             device: Arc::clone(&connection.device),
             granted: connection.granted,
-            live: *standing == RivalState::Live,
+            live: *state == RivalState::Live,
         }
     }
 
     /// Supersedes the live owners at once. Their gateways may serve them for another moment.
-    fn clear(&mut self, work: &mut BatchContext<'_>, rivals: &[Rival]) -> Box<[ConnectionId]> {
+    fn supersede_owners(
+        &mut self,
+        context: &mut BatchContext<'_>,
+        rivals: &[Rival],
+    ) -> Box<[ConnectionId]> {
         let mut superseded = Vec::new();
         for rival in rivals
             .iter()
-            .filter(|rival| rival.standing == RivalState::Live)
+            .filter(|rival| rival.state == RivalState::Live)
         {
             let id = rival.id;
-            let (Some(connection), Some(alive)) = (self.take(id), self.sessions.get(&id.epoch))
-            else {
+            let Some(connection) = self.remove_connection(id) else {
                 continue;
             };
-            work.counts.closed(id.epoch, &connection);
-            work.events.push(Event::Closed {
+            let Some(alive) = self.sessions.get(&id.epoch) else {
+                continue;
+            };
+
+            context.counts.closed(id.epoch, &connection);
+            context.events.push(Event::Closed {
                 id,
                 user: Arc::clone(&connection.user),
                 gateway: Arc::clone(&alive.session.gateway),
@@ -322,7 +348,8 @@ impl Directory {
                 reason: Reason::Superseded,
                 last: false,
             });
-            self.shade(id, Arc::new(connection), work.events);
+
+            self.keep_superseded(id, Arc::new(connection), context.events);
             superseded.push(id);
         }
         superseded.into()

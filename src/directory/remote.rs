@@ -24,6 +24,7 @@ impl<'a> Remote<'a> {
             Ok(_) => Self::Text(text),
             Err(_) => text.parse().map_or(Self::Text(text), Self::Ip),
         };
+
         if address.print(&mut AddressText::default()) == Some(text) {
             address
         } else {
@@ -31,8 +32,8 @@ impl<'a> Remote<'a> {
         }
     }
 
-    /// Text of the address; binary ones are printed into `space`.
-    pub(super) fn print<'b>(self, space: &'b mut AddressText) -> Option<&'b str>
+    /// Text of the address; binary ones are printed into `buffer`.
+    pub(super) fn print<'b>(self, buffer: &'b mut AddressText) -> Option<&'b str>
     where
         'a: 'b,
     {
@@ -40,17 +41,17 @@ impl<'a> Remote<'a> {
             Self::None => return None,
             Self::Text(text) => return Some(text),
             Self::Socket(SocketAddr::V4(socket)) => {
-                space.put_ipv4(*socket.ip());
-                space.put_byte(b':');
-                space.put_number(socket.port());
+                buffer.put_ipv4(*socket.ip());
+                buffer.put_byte(b':');
+                buffer.put_number(socket.port());
             }
-            Self::Ip(IpAddr::V4(ip)) => space.put_ipv4(ip),
+            Self::Ip(IpAddr::V4(ip)) => buffer.put_ipv4(ip),
             Self::Socket(socket) => {
-                write!(space, "{socket}").expect("there is space for the longest")
+                write!(buffer, "{socket}").expect("there is space for the longest")
             }
-            Self::Ip(ip) => write!(space, "{ip}").expect("there is space for the longest"),
+            Self::Ip(ip) => write!(buffer, "{ip}").expect("there is space for the longest"),
         }
-        Some(space.as_str())
+        Some(buffer.as_str())
     }
 }
 

@@ -53,20 +53,23 @@ impl Directory {
             return Err(NoRevisionsLeft(self.revision()));
         }
         self.advance(base);
+
         let live: Vec<Epoch> = self.sessions().map(|live| live.epoch).collect();
         for epoch in live {
             // The new cluster has no watchers yet, so the events are dropped.
-            self.end(epoch, Reason::Expired, true, &mut Applied::default());
+            self.end_session(epoch, Reason::Expired, true, &mut Applied::default());
         }
+
         let ended: Vec<Epoch> = self.ended_sessions().map(|ended| ended.epoch).collect();
         for epoch in ended {
             self.release_claims(epoch);
             // All sessions have ended, so no waiting connection is granted.
             self.reclaim(epoch, u32::MAX, &mut Vec::new());
         }
+
         self.members = Members::default();
         self.channel_changes.clear();
-        // Their clients are gone, and no departure follows.
+        // The clients of waiting changes are gone, and no departure would follow their arrival.
         for (app, _) in self.outboxes.clone() {
             self.outboxes[&app].changes.clear();
         }
@@ -136,7 +139,8 @@ mod tests {
     }
 
     fn webhook() -> Webhook {
-        let (url, secret) = ("http://a/".into(), Secret::new("s"));
+        let url = "http://a/".into();
+        let secret = Secret::new("s");
         Webhook {
             key: 1,
             url,

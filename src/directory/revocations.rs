@@ -85,16 +85,18 @@ impl Directory {
         if !self.is_user(user) {
             return Err(RevocationRefused::User);
         }
+
         let former = self.revocations.get(user).map(|revoked| revoked.revocation);
         if former.is_none()
             && !self.has_room(
-                self.revocations.beside(user),
+                self.revocations.count_in_app_of(user),
                 self.revocations.len(),
                 REVOCATIONS_MAX,
             )
         {
             return Err(RevocationRefused::TooMany);
         }
+
         let former = former.unwrap_or(revocation);
         let revocation = Revocation {
             issued_before_ms: revocation.issued_before_ms.max(former.issued_before_ms),

@@ -96,18 +96,15 @@ pub(super) fn is_valid(stored: &str, is_valid: impl Fn(&str) -> bool) -> bool {
 /// Whether a text is a valid topic or membership of an app.
 pub(super) fn is_app_topic(stored: &str) -> bool {
     let is_channel = |name: &str| name.len() <= CHANNEL_BYTES_MAX && is_user(name);
-    match (Membership::of(stored), split(stored)) {
-        (
-            Some(Membership {
-                app,
-                channel,
-                user,
-                info,
-            }),
-            _,
-        ) => is_app_id(app) && is_channel(channel) && is_user(user) && info.len() <= TEXT_BYTES_MAX,
-        (None, (app, name)) => app.is_some_and(is_app_id) && is_channel(name),
+    if let Some(member) = Membership::of(stored) {
+        return is_app_id(member.app)
+            && is_channel(member.channel)
+            && is_user(member.user)
+            && member.info.len() <= TEXT_BYTES_MAX;
     }
+
+    let (app, name) = split(stored);
+    app.is_some_and(is_app_id) && is_channel(name)
 }
 
 /// User in a presence channel.

@@ -71,17 +71,17 @@ impl SessionDeltas {
     }
 
     fn add(&mut self, epoch: Epoch, connection: &Connection, by: i64) {
-        let at = self
-            .0
-            .iter()
-            .position(|(of, _)| *of == epoch)
-            .unwrap_or_else(|| {
-                self.0.push((epoch, SessionDelta::default()));
-                self.0.len() - 1
-            });
+        let known = self.0.iter().position(|(of, _)| *of == epoch);
+        let at = known.unwrap_or(self.0.len());
+        if known.is_none() {
+            self.0.push((epoch, SessionDelta::default()));
+        }
+
         let change = &mut self.0[at].1;
         change.connections += by;
-        change.exclusive += if connection.claim.is_some() { by } else { 0 };
+        if connection.claim.is_some() {
+            change.exclusive += by;
+        }
     }
 
     pub(super) fn changes(self) -> impl Iterator<Item = (Epoch, SessionDelta)> {
@@ -92,7 +92,7 @@ impl SessionDeltas {
 /// Process that opened the latest session with the name of a gateway. The record outlives the
 /// session, so that late copies of requests are recognised.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Incumbent {
+pub(super) struct GatewayRecord {
     pub(super) nonce: Arc<str>,
     pub(super) attempt: u64,
     pub(super) epoch: Epoch,
@@ -123,6 +123,7 @@ impl BatchWindow {
         let expected = self.last + 1;
         // No underflow: the window never remembers more than `last` batches.
         let oldest = expected - self.done.len() as u64;
+
         match seq {
             seq if seq == expected => None,
             seq if seq > expected => Some(Err(BatchRefused::Gap { expected })),

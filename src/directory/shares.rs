@@ -4,19 +4,19 @@
 //! Before format 8 a limit applies to all apps together. From then on it applies to each app, and
 //! all together have [`SHARES`] times as much.
 
-use super::command::FORM_8;
+use super::command::FORMAT_8;
 use super::limits::{AUDIT_RECORDS_MAX, BANS_MAX, KEYS_MAX, REVOCATIONS_MAX, SHARES, WEBHOOKS_MAX};
 use super::state::Directory;
 
 impl Directory {
     /// Whether an app with `own` of the `all` entries of a list may add one.
     pub(super) fn has_room(&self, own: usize, all: usize, max: usize) -> bool {
-        own < max && all < self.of_all_apps(max)
+        own < max && all < self.limit_of_all_apps(max)
     }
 
     /// Limit for all apps together.
-    pub(super) fn of_all_apps(&self, max: usize) -> usize {
-        if self.form() >= FORM_8 {
+    pub(super) fn limit_of_all_apps(&self, max: usize) -> usize {
+        if self.format() >= FORMAT_8 {
             SHARES * max
         } else {
             max
@@ -32,7 +32,8 @@ impl Directory {
             (self.webhooks.len(), WEBHOOKS_MAX),
             (self.audit.len(), AUDIT_RECORDS_MAX),
         ];
-        self.form() < FORM_8
+
+        self.format() < FORMAT_8
             && !self.apps.is_empty()
             && lists.iter().any(|(all, max)| 4 * all >= 3 * max)
     }
@@ -88,7 +89,9 @@ mod tests {
     }
 
     fn webhook(app: &str, n: u64) -> Command {
-        let (url, secret, prefix) = ("http://a/".into(), Secret::new("s"), Some(scoped(app, "")));
+        let url = "http://a/".into();
+        let secret = Secret::new("s");
+        let prefix = Some(scoped(app, ""));
         Command::PutWebhook(Webhook {
             key: n,
             url,
@@ -101,8 +104,10 @@ mod tests {
 
     fn key(app: &str, n: u64) -> Command {
         let name = scoped(app, &n.to_string());
-        let (hash, roles, users, topics) =
-            (KeyHash::of(&name), vec![Role::Read], Vec::new(), Vec::new());
+        let hash = KeyHash::of(&name);
+        let roles = vec![Role::Read];
+        let users = Vec::new();
+        let topics = Vec::new();
         Command::PutKey(ApiKey {
             name,
             hash,
@@ -198,7 +203,7 @@ mod tests {
             },
         );
         let counts = [scoped("a", "x"), scoped("b", "x"), "x".into()]
-            .map(|user| reread(&directory).bans.beside(&user));
+            .map(|user| reread(&directory).bans.count_in_app_of(&user));
         assert_eq!(counts, [2, 0, 0]);
     }
 
@@ -207,8 +212,8 @@ mod tests {
         let mut directory = with_apps();
         apply(&mut directory, Command::AdoptForm8);
         let mut record = |app: &str, count: usize| {
-            let (action, first): (Arc<str>, _) =
-                (format!("user.ban@{app}").into(), directory.revision() << 20);
+            let action: Arc<str> = format!("user.ban@{app}").into();
+            let first = directory.revision() << 20;
             let (from, process, target, request_id) = Default::default();
             let one = AuditRecord {
                 at_ms: 0,

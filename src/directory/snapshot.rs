@@ -32,7 +32,9 @@ use super::apps::outbox::{AppOutbox, ReceiverProgress};
 use super::attachments::Attachment;
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
-use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, FORM_9, FORM_11, Reason};
+use super::command::{
+    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, Reason,
+};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
 use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
@@ -43,7 +45,7 @@ use super::pages::Location;
 use super::revocations::RevocationEntry;
 use super::rules::index::{AppRules, RuleChange};
 use super::scope::Membership;
-use super::sessions::{BatchWindow, Incumbent, SessionState, UnreclaimedSession};
+use super::sessions::{BatchWindow, GatewayRecord, SessionState, UnreclaimedSession};
 use super::state::Directory;
 use super::streams::StoreChoice;
 use super::users::hash_of;
@@ -53,10 +55,10 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORM_11 as u32;
+pub(super) const FORMAT: u32 = FORMAT_11 as u32;
 
 /// Oldest readable format.
-const FORMAT_OLDEST: u32 = FORM_3 as u32;
+const FORMAT_OLDEST: u32 = FORMAT_3 as u32;
 
 /// Size at which a block is complete, in bytes; its last record may exceed it.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -95,7 +97,7 @@ enum Record<C> {
     },
     Gateway {
         name: Arc<str>,
-        incumbent: Incumbent,
+        incumbent: GatewayRecord,
     },
     Ban {
         user: Arc<str>,
@@ -219,15 +221,15 @@ impl<C> Record<C> {
     }
 
     /// Oldest format that has records of this kind.
-    fn form(&self) -> u8 {
+    fn format(&self) -> u8 {
         match self {
-            Self::Revoked { .. } | Self::Patience { .. } => FORM_4,
-            Self::FirstKeys(_) | Self::Key(_) | Self::Audit { .. } => FORM_5,
-            Self::App { .. } | Self::Membership { .. } => FORM_6,
-            Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORM_8,
-            Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORM_9,
-            Self::Attachment(_) => FORM_11,
-            _ => FORM_3,
+            Self::Revoked { .. } | Self::Patience { .. } => FORMAT_4,
+            Self::FirstKeys(_) | Self::Key(_) | Self::Audit { .. } => FORMAT_5,
+            Self::App { .. } | Self::Membership { .. } => FORMAT_6,
+            Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORMAT_8,
+            Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORMAT_9,
+            Self::Attachment(_) => FORMAT_11,
+            _ => FORMAT_3,
         }
     }
 }
@@ -238,16 +240,18 @@ impl Directory {
     /// # Errors
     /// Those of `out`.
     pub fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut blocks = BlockWriter::begin(out, self.form().into())?;
+        let mut blocks = BlockWriter::begin(out, self.format().into())?;
         blocks.put(&Record::Head {
             revision: self.revision,
         })?;
+
         for (name, incumbent) in &self.gateways {
             blocks.put(&Record::Gateway {
                 name: Arc::clone(name),
                 incumbent: incumbent.clone(),
             })?;
         }
+
         for (user, banned) in self.bans.after(None) {
             blocks.put(&Record::Ban {
                 user: Arc::clone(user),
@@ -260,32 +264,43 @@ impl Directory {
                 revoked: revoked.clone(),
             })?;
         }
+
         for (gateway, mark) in &self.drains {
             blocks.put(&Record::Drain {
                 gateway: Arc::clone(gateway),
                 mark: mark.clone(),
             })?;
         }
+
         for (id, registered) in &self.webhooks {
             blocks.put(&Record::Webhook {
                 id: *id,
                 registered: Arc::clone(registered),
             })?;
         }
-        for (webhook, offline_after_ms) in &self.patience {
+        for (webhook, offline_after_ms) in &self.offline_delays {
             blocks.put(&Record::Patience {
                 webhook: *webhook,
                 offline_after_ms: *offline_after_ms,
             })?;
         }
+
         self.write_access(&mut blocks)?;
+        self.write_sessions(&mut blocks)?;
+        self.write_connections(&mut blocks)?;
+        self.write_outboxes(&mut blocks)?;
+        self.write_rules(&mut blocks)?;
+        blocks.end()
+    }
+
+    /// Writes the live sessions, then the ended ones.
+    fn write_sessions(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
         for (epoch, alive) in &self.sessions {
-            let (session, last_batch) = (Arc::clone(&alive.session), alive.window.last());
             blocks.put(&Record::Session {
                 epoch: *epoch,
-                session,
+                session: Arc::clone(&alive.session),
                 last_serial: alive.last_serial,
-                last_batch,
+                last_batch: alive.window.last(),
             })?;
             if let Some(attachment) = &alive.session.attachment {
                 blocks.put(&Record::Attachment(Arc::clone(attachment)))?;
@@ -294,19 +309,24 @@ impl Directory {
                 blocks.put(&Record::Batch(done.clone()))?;
             }
         }
+
         for (epoch, ended) in &self.ended {
-            let (session, reason, claims) =
-                (Arc::clone(&ended.session), ended.reason, ended.claims);
             blocks.put(&Record::Ended {
                 epoch: *epoch,
-                session,
-                reason,
-                claims,
+                session: Arc::clone(&ended.session),
+                reason: ended.reason,
+                claims: ended.claims,
             })?;
         }
+        Ok(())
+    }
+
+    /// Writes the connections, their contests, the topics and the memberships.
+    fn write_connections(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
         for (id, connection) in self.pages.iter() {
             blocks.put(&Record::Connection { id, connection })?;
         }
+
         for (user, contest) in &self.contests {
             blocks.put(&Record::Contest {
                 user: Arc::clone(user),
@@ -319,6 +339,7 @@ impl Directory {
                 involved: involved.clone(),
             })?;
         }
+
         for (topic, epoch) in self.topics.iter() {
             blocks.put(&Record::Topic {
                 topic: topic.into(),
@@ -331,17 +352,20 @@ impl Directory {
                 epoch,
             })?;
         }
-        self.write_outboxes(&mut blocks)?;
-        self.write_rules(&mut blocks)?;
-        blocks.end()
+        Ok(())
     }
 
     fn write_rules(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
-        let records = self.rules.store().map(Record::Store).into_iter();
-        let records = records.chain(self.rules.apps().cloned().map(Record::Rules));
-        records
-            .chain(self.is_before_apps.then_some(Record::BeforeApps))
-            .try_for_each(|record| blocks.put(&record))
+        if let Some(store) = self.rules.store() {
+            blocks.put(&Record::Store(store))?;
+        }
+        for rules in self.rules.apps() {
+            blocks.put(&Record::Rules(Arc::clone(rules)))?;
+        }
+        if self.is_before_apps {
+            blocks.put(&Record::BeforeApps)?;
+        }
+        Ok(())
     }
 
     fn write_outboxes(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
@@ -350,6 +374,7 @@ impl Directory {
                 app: Arc::clone(app),
                 dropped: outbox.dropped,
             })?;
+
             for (key, progress) in &outbox.receivers {
                 blocks.put(&Record::Receiver {
                     key: *key,
@@ -375,12 +400,14 @@ impl Directory {
         for key in self.keys.iter() {
             blocks.put(&Record::Key(Arc::clone(key)))?;
         }
+
         for (position, record) in self.audit.iter() {
             blocks.put(&Record::Audit {
                 position: *position,
                 record: Arc::clone(record),
             })?;
         }
+
         for app in self.apps.iter() {
             blocks.put(&Record::App {
                 app: Arc::clone(app),
@@ -396,9 +423,10 @@ impl Directory {
     /// Those of `input`, `UnexpectedEof` if it ends early, and [`SnapshotError`].
     pub fn read_from(input: &mut dyn Read) -> io::Result<Self> {
         let mut blocks = BlockReader::begin(input)?;
-        let mut loading = SnapshotLoader::default();
-        loading.state.newest_form =
+        let mut loader = SnapshotLoader::default();
+        loader.state.newest_format =
             u8::try_from(blocks.format).expect("the reader accepts only small formats");
+
         loop {
             let payload = blocks.next()?;
             let mut rest = payload.as_slice();
@@ -406,14 +434,13 @@ impl Directory {
                 let (record, after) = postcard::take_from_bytes(rest)
                     .map_err(|_| SnapshotError::Damaged("a record can't be read"))?;
                 rest = after;
-                let at_end = loading.take(record).map_err(SnapshotError::Damaged)?;
+
+                let at_end = loader.load(record).map_err(SnapshotError::Damaged)?;
                 if at_end {
-                    let is_last = rest.is_empty();
-                    return if is_last {
-                        Ok(loading.state)
-                    } else {
-                        Err(damaged("records follow the end"))
-                    };
+                    if !rest.is_empty() {
+                        return Err(damaged("records follow the end"));
+                    }
+                    return Ok(loader.state);
                 }
             }
         }
@@ -447,13 +474,14 @@ struct SnapshotLoader {
 impl SnapshotLoader {
     /// Checks that records come in the order of their stages, so that each state has exactly one
     /// form, and that the format has records of this kind.
-    fn check_place(&mut self, record: &Record<Arc<Connection>>) -> Result<(), &'static str> {
+    fn check_stage(&mut self, record: &Record<Arc<Connection>>) -> Result<(), &'static str> {
         let stage = record.stage();
         if stage < self.stage || (stage == 0) != (self.records == 0) {
             return Err("records are out of order");
         }
         self.stage = stage;
-        if record.form() > self.state.form() {
+
+        if record.format() > self.state.format() {
             Err("a record is newer than the format")
         } else {
             Ok(())
@@ -461,13 +489,14 @@ impl SnapshotLoader {
     }
 
     /// Adds the next record, and returns whether it was the end.
-    fn take(&mut self, record: Record<Arc<Connection>>) -> Result<bool, &'static str> {
-        self.check_place(&record)?;
+    fn load(&mut self, record: Record<Arc<Connection>>) -> Result<bool, &'static str> {
+        self.check_stage(&record)?;
+
         let state = &mut self.state;
         match record {
             Record::Head { revision } => state.revision = revision,
             Record::Gateway { name, incumbent } => {
-                ascends(state.gateways.get_max().map(|(last, _)| last), &name)?;
+                check_ascending(state.gateways.get_max().map(|(last, _)| last), &name)?;
                 state.gateways.insert(name, incumbent);
             }
             Record::Session {
@@ -476,7 +505,7 @@ impl SnapshotLoader {
                 last_serial,
                 last_batch,
             } => {
-                ascends(state.sessions.get_max().map(|(last, _)| last), &epoch)?;
+                check_ascending(state.sessions.get_max().map(|(last, _)| last), &epoch)?;
                 let alive = SessionState {
                     last_serial,
                     window: BatchWindow::ending_at(last_batch),
@@ -485,35 +514,35 @@ impl SnapshotLoader {
                 state.sessions.insert(epoch, Arc::new(alive));
             }
             Record::Attachment(attachment) => state.restore_attachment(attachment)?,
-            Record::Batch(done) => self.take_batch(done)?,
+            Record::Batch(done) => self.load_batch(done)?,
             Record::Ban { user, banned } => {
-                ascends(state.bans.last(), &user)?;
+                check_ascending(state.bans.last(), &user)?;
                 state.bans.insert(user, banned);
             }
             Record::Revoked { user, revoked } => {
-                ascends(state.revocations.last(), &user)?;
+                check_ascending(state.revocations.last(), &user)?;
                 state.revocations.insert(user, revoked);
             }
             Record::Patience {
                 webhook,
                 offline_after_ms,
-            } => self.take_patience(webhook, offline_after_ms)?,
+            } => self.load_offline_delay(webhook, offline_after_ms)?,
             Record::FirstKeys(hashes) if state.first_keys.is_empty() => state.first_keys = hashes,
             Record::FirstKeys(_) => return Err("the first keys come twice"),
-            Record::Key(key) => self.take_key(key)?,
-            Record::Audit { position, record } => self.take_audit(position, record)?,
+            Record::Key(key) => self.load_key(key)?,
+            Record::Audit { position, record } => self.load_audit(position, record)?,
             Record::Drain { gateway, mark } => {
-                ascends(state.drains.get_max().map(|(last, _)| last), &gateway)?;
+                check_ascending(state.drains.get_max().map(|(last, _)| last), &gateway)?;
                 state.drains.insert(gateway, mark);
             }
-            Record::Webhook { id, registered } => self.take_webhook(id, registered)?,
+            Record::Webhook { id, registered } => self.load_webhook(id, registered)?,
             Record::Ended {
                 epoch,
                 session,
                 reason,
                 claims,
             } => {
-                ascends(state.ended.get_max().map(|(last, _)| last), &epoch)?;
+                check_ascending(state.ended.get_max().map(|(last, _)| last), &epoch)?;
                 state.ended.insert(
                     epoch,
                     UnreclaimedSession {
@@ -524,33 +553,34 @@ impl SnapshotLoader {
                     },
                 );
             }
-            Record::Connection { id, connection } => self.take_connection(id, &connection)?,
+            Record::Connection { id, connection } => self.load_connection(id, &connection)?,
             Record::Contest { user, contest } => {
-                ascends(state.contests.get_max().map(|(last, _)| last), &user)?;
+                check_ascending(state.contests.get_max().map(|(last, _)| last), &user)?;
                 state.contests.insert(user, contest);
             }
             Record::Involved { id, involved } => {
-                ascends(state.involved.get_max().map(|(last, _)| last), &id)?;
+                check_ascending(state.involved.get_max().map(|(last, _)| last), &id)?;
                 state.involved.insert(id, involved);
             }
-            Record::Topic { topic, epoch } => self.take_topic(&topic, epoch)?,
-            Record::App { app, posted } => self.take_app(app, posted)?,
-            Record::Membership { topic, epoch } => self.take_membership(&topic, epoch)?,
+            Record::Topic { topic, epoch } => self.load_topic(&topic, epoch)?,
+            Record::App { app, posted } => self.load_app(app, posted)?,
+            Record::Membership { topic, epoch } => self.load_membership(&topic, epoch)?,
             of_outbox @ (Record::Outbox { .. }
             | Record::Receiver { .. }
             | Record::Waiting { .. }) => {
-                self.take_outbox(of_outbox)?;
+                self.load_outbox(of_outbox)?;
             }
             of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => {
-                self.take_rules(of_rules)?
+                self.load_rules(of_rules)?
             }
-            Record::End { records } => return self.take_end(records).map(|()| true),
+            Record::End { records } => return self.load_end(records).map(|()| true),
         }
+
         self.records += 1;
         Ok(false)
     }
 
-    fn take_batch(&mut self, done: BatchDone) -> Result<(), &'static str> {
+    fn load_batch(&mut self, done: BatchDone) -> Result<(), &'static str> {
         let sessions = &mut self.state.sessions;
         let epoch = sessions.get_max().map(|(epoch, _)| *epoch);
         let alive = epoch
@@ -560,44 +590,44 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_webhook(
+    fn load_webhook(
         &mut self,
         id: Revision,
         registered: Arc<Registered>,
     ) -> Result<(), &'static str> {
-        ascends(self.state.webhooks.get_max().map(|(last, _)| last), &id)?;
+        check_ascending(self.state.webhooks.get_max().map(|(last, _)| last), &id)?;
         self.state.webhooks.insert(id, registered);
         Ok(())
     }
 
-    fn take_patience(
+    fn load_offline_delay(
         &mut self,
         webhook: Revision,
         offline_after_ms: u32,
     ) -> Result<(), &'static str> {
-        ascends(
-            self.state.patience.get_max().map(|(last, _)| last),
+        check_ascending(
+            self.state.offline_delays.get_max().map(|(last, _)| last),
             &webhook,
         )?;
-        self.state.patience.insert(webhook, offline_after_ms);
+        self.state.offline_delays.insert(webhook, offline_after_ms);
         Ok(())
     }
 
-    fn take_audit(
+    fn load_audit(
         &mut self,
         position: (Revision, u32),
         record: Arc<AuditRecord>,
     ) -> Result<(), &'static str> {
-        ascends(self.state.audit.last(), &position)?;
+        check_ascending(self.state.audit.last(), &position)?;
         self.state.audit.insert(position, record);
         Ok(())
     }
 
-    fn take_outbox(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
+    fn load_outbox(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
         let outboxes = &mut self.state.outboxes;
         let last = outboxes.get_max().map(|(app, _)| Arc::clone(app));
         if let Record::Outbox { app, dropped } = record {
-            ascends(last.as_ref(), &app)?;
+            check_ascending(last.as_ref(), &app)?;
             outboxes.insert(
                 app,
                 AppOutbox {
@@ -607,12 +637,13 @@ impl SnapshotLoader {
             );
             return Ok(());
         }
+
         let outbox = last
             .and_then(|app| outboxes.get_mut(&app))
             .ok_or("a record has no outbox")?;
         match record {
             Record::Receiver { key, progress } if outbox.changes.is_empty() => {
-                ascends(outbox.receivers.get_max().map(|(last, _)| last), &key)?;
+                check_ascending(outbox.receivers.get_max().map(|(last, _)| last), &key)?;
                 outbox.receivers.insert(key, progress);
             }
             Record::Waiting {
@@ -620,7 +651,7 @@ impl SnapshotLoader {
                 at_ms,
                 change,
             } => {
-                ascends(outbox.changes.get_max().map(|(last, _)| last), &place)?;
+                check_ascending(outbox.changes.get_max().map(|(last, _)| last), &place)?;
                 outbox.changes.insert(place, (at_ms, change));
             }
             _ => return Err("records are out of order"),
@@ -628,14 +659,14 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_rules(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
+    fn load_rules(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
         let rules = Arc::make_mut(&mut self.state.rules);
         match record {
             Record::Store(choice) if rules.store().is_none() => {
                 rules.change(RuleChange::Store(choice))
             }
             Record::Rules(of_app) => {
-                ascends(rules.apps().next_back().map(|last| &last.app), &of_app.app)?;
+                check_ascending(rules.apps().next_back().map(|last| &last.app), &of_app.app)?;
                 rules.change(RuleChange::Put(of_app));
             }
             Record::BeforeApps if !self.state.is_before_apps => self.state.is_before_apps = true,
@@ -644,18 +675,19 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_app(&mut self, app: Arc<App>, posted: Revision) -> Result<(), &'static str> {
+    fn load_app(&mut self, app: Arc<App>, posted: Revision) -> Result<(), &'static str> {
         let state = &mut self.state;
-        ascends(state.posted.get_max().map(|(last, _)| last), &app.id)?;
+        check_ascending(state.posted.get_max().map(|(last, _)| last), &app.id)?;
         state.posted.insert(Arc::clone(&app.id), posted);
         state.apps.change(AppChange::Put(app));
         Ok(())
     }
 
-    fn take_membership(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
+    fn load_membership(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
         let state = &mut self.state;
-        ascends(state.members.0.last().as_ref(), &(topic, epoch))?;
+        check_ascending(state.members.0.last().as_ref(), &(topic, epoch))?;
         Membership::of(topic).ok_or("a membership can't be read")?;
+
         if let Some(alive) = state.sessions.get_mut(&epoch) {
             Arc::make_mut(alive).topics += 1;
         }
@@ -663,27 +695,30 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_key(&mut self, key: Arc<ApiKey>) -> Result<(), &'static str> {
+    fn load_key(&mut self, key: Arc<ApiKey>) -> Result<(), &'static str> {
         let keys = &mut self.state.keys;
-        ascends(keys.last(), &key.name)?;
+        check_ascending(keys.last(), &key.name)?;
         if keys.get(&key.hash).is_some() {
             return Err("two keys have the same hash");
         }
+
         keys.put(key);
         Ok(())
     }
 
-    fn take_connection(
+    fn load_connection(
         &mut self,
         id: ConnectionId,
         connection: &Connection,
     ) -> Result<(), &'static str> {
-        ascends(self.last_id.as_ref(), &id)?;
+        check_ascending(self.last_id.as_ref(), &id)?;
         self.last_id = Some(id);
+
         let state = &mut self.state;
         if !state.is_user(&connection.user) || !is_within_limits(connection) {
             return Err("a text of a connection exceeds its limit");
         }
+
         if let Some(alive) = state.sessions.get_mut(&id.epoch) {
             if Some(id.serial) > alive.last_serial {
                 return Err("a connection is newer than its session says");
@@ -693,22 +728,21 @@ impl SnapshotLoader {
             alive.exclusive += u64::from(connection.claim.is_some());
             state.live += 1;
         } else {
-            state
-                .ended
-                .get_mut(&id.epoch)
-                .ok_or("a connection has no session")?
-                .held += 1;
+            let ended = state.ended.get_mut(&id.epoch);
+            ended.ok_or("a connection has no session")?.held += 1;
         }
-        self.index
-            .push((hash_of(&connection.user), state.pages.put(id, connection)));
+
+        let location = state.pages.put(id, connection);
+        self.index.push((hash_of(&connection.user), location));
         Ok(())
     }
 
-    fn take_topic(&mut self, topic: &str, epoch: Epoch) -> Result<(), &'static str> {
+    fn load_topic(&mut self, topic: &str, epoch: Epoch) -> Result<(), &'static str> {
         let state = &mut self.state;
         if !state.topics.push(topic, epoch) {
             return Err("records are out of order");
         }
+
         if let Some(alive) = state.sessions.get_mut(&epoch) {
             Arc::make_mut(alive).topics += 1;
         } else if !state.ended.contains_key(&epoch) {
@@ -717,15 +751,14 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    /// Builds the index of users.
-    fn index(&mut self) {
+    fn build_user_index(&mut self) {
         self.index.sort_unstable();
         for (hash, place) in &self.index {
             self.state.users.insert(*hash, *place, &self.state.pages);
         }
     }
 
-    fn take_end(&mut self, records: u64) -> Result<(), &'static str> {
+    fn load_end(&mut self, records: u64) -> Result<(), &'static str> {
         let state = &self.state;
         if records != self.records {
             return Err("records are missing");
@@ -744,8 +777,9 @@ impl SnapshotLoader {
         {
             return Err("batches are missing");
         }
-        self.index();
-        if self.state.form() >= FORM_6 {
+
+        self.build_user_index();
+        if self.state.format() >= FORMAT_6 {
             self.state.app_counts = self.state.count_apps();
         }
         Ok(())
@@ -767,7 +801,7 @@ fn is_within_limits(connection: &Connection) -> bool {
             .all(|text| text.len() <= TEXT_BYTES_MAX)
 }
 
-fn ascends<T: Ord>(last: Option<&T>, next: &T) -> Result<(), &'static str> {
+fn check_ascending<T: Ord>(last: Option<&T>, next: &T) -> Result<(), &'static str> {
     if last < Some(next) {
         Ok(())
     } else {
@@ -788,6 +822,7 @@ impl<'a> BlockWriter<'a> {
         let mut head = MAGIC.to_vec();
         head.extend(format.to_le_bytes());
         out.write_all(&head)?;
+
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&head);
         Ok(Self {
@@ -819,10 +854,12 @@ impl<'a> BlockWriter<'a> {
         if self.block.is_empty() {
             return Ok(());
         }
+
         let length = u32::try_from(self.block.len())
             .map_err(|_| io::Error::other("a record exceeds 4 GiB"))?;
         self.checksum.update(&length.to_le_bytes());
         self.checksum.update(&self.block);
+
         self.out.write_all(&length.to_le_bytes())?;
         self.out
             .write_all(&self.checksum.clone().finalize().to_le_bytes())?;
@@ -841,14 +878,17 @@ struct BlockReader<'a> {
 
 impl<'a> BlockReader<'a> {
     fn begin(input: &'a mut dyn Read) -> io::Result<Self> {
-        let (magic, format): ([u8; 8], [u8; 4]) = (read_array(input)?, read_array(input)?);
+        let magic: [u8; 8] = read_array(input)?;
+        let format: [u8; 4] = read_array(input)?;
         if magic != *MAGIC {
             return Err(SnapshotError::NotASnapshot.into());
         }
+
         let found = u32::from_le_bytes(format);
         if !(FORMAT_OLDEST..=FORMAT).contains(&found) {
             return Err(SnapshotError::UnknownFormat { found }.into());
         }
+
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&magic);
         checksum.update(&format);
@@ -860,20 +900,23 @@ impl<'a> BlockReader<'a> {
     }
 
     fn next(&mut self) -> io::Result<Vec<u8>> {
-        let (length, checksum): ([u8; 4], [u8; 4]) =
-            (read_array(self.input)?, read_array(self.input)?);
+        let length: [u8; 4] = read_array(self.input)?;
+        let checksum: [u8; 4] = read_array(self.input)?;
         let claimed = u64::from(u32::from_le_bytes(length));
+
         // Allocates for the bytes that arrive, not for the length that the block claims.
         let mut payload = Vec::new();
         let mut taken = (&mut *self.input).take(claimed);
         if taken.read_to_end(&mut payload)? as u64 != claimed {
             return Err(ends_early());
         }
+
         self.checksum.update(&length);
         self.checksum.update(&payload);
         if self.checksum.clone().finalize() != u32::from_le_bytes(checksum) {
             return Err(damaged("a checksum does not match"));
         }
+
         if payload.is_empty() {
             Err(damaged("a block is empty"))
         } else {

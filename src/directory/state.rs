@@ -14,7 +14,7 @@ use super::apps::{ChannelChange, Movement};
 use super::audit::AuditRecords;
 use super::bans::BanEntry;
 use super::command::{
-    Command, Entry, FORM_3, FORM_4, FORM_6, FORM_9, GatewayAddresses, OpenSession, Reason,
+    Command, Entry, FORMAT_3, FORMAT_4, FORMAT_6, FORMAT_9, GatewayAddresses, OpenSession, Reason,
 };
 use super::expiring::ExpiringEntries;
 use super::ids::{ConnectionId, Epoch, Revision};
@@ -28,7 +28,7 @@ use super::pages::Pages;
 use super::revocations::RevocationEntry;
 use super::rules::index::MessageRules;
 use super::scope;
-use super::sessions::{Incumbent, SessionDelta, SessionDeltas, SessionState, UnreclaimedSession};
+use super::sessions::{GatewayRecord, SessionDeltas, SessionState, UnreclaimedSession};
 use super::topic_map::TopicMap;
 use super::user_connections::ConnectionsOfUser;
 use super::users::{UserIndex, hash_of};
@@ -46,7 +46,7 @@ pub struct Directory {
     pub(super) revision: Revision,
     pub(super) sessions: OrdMap<Epoch, Arc<SessionState>>,
     pub(super) ended: OrdMap<Epoch, UnreclaimedSession>,
-    pub(super) gateways: OrdMap<Arc<str>, Incumbent>,
+    pub(super) gateways: OrdMap<Arc<str>, GatewayRecord>,
     pub(super) pages: Pages,
     pub(super) users: UserIndex,
     pub(super) contests: OrdMap<Arc<str>, Arc<Contest>>,
@@ -59,7 +59,7 @@ pub struct Directory {
     pub(super) drains: OrdMap<Arc<str>, DrainMark>,
     pub(super) webhooks: OrdMap<Revision, Arc<Registered>>,
     /// Delays of `user.offline` in ms, by number of the webhook.
-    pub(super) patience: OrdMap<Revision, u32>,
+    pub(super) offline_delays: OrdMap<Revision, u32>,
     pub(super) keys: ApiKeys,
     /// Latest first keys, in order, also if they were removed since.
     pub(super) first_keys: Arc<[KeyHash]>,
@@ -77,7 +77,7 @@ pub struct Directory {
     pub(super) channel_changes: Vec<ChannelChange>,
     /// Newest format of all applied entries, or 0. Earlier releases have the same state if it is
     /// theirs.
-    pub(super) newest_form: u8,
+    pub(super) newest_format: u8,
     /// Number of connections of live sessions.
     pub(super) live: u64,
 }
@@ -100,7 +100,8 @@ impl Directory {
             self.revision
         );
         self.revision = revision;
-        self.raise_form(entry.state_form());
+        self.raise_format(entry.state_format());
+
         let mut applied = Applied::default();
         let mut opens = 0;
         for command in &entry.commands {
@@ -109,7 +110,7 @@ impl Directory {
                     opens += 1;
                     let alone = opens == 1;
                     Outcome::Opened(if alone {
-                        self.open(open, &mut applied)
+                        self.open_session(open, &mut applied)
                     } else {
                         Err(OpenRefused::NotAlone)
                     })
@@ -118,11 +119,13 @@ impl Directory {
                     epoch,
                     reason,
                     fenced,
-                } => Outcome::Ended(self.end(*epoch, *reason, *fenced, &mut applied)),
+                } => Outcome::Ended(self.end_session(*epoch, *reason, *fenced, &mut applied)),
                 Command::ReleaseClaims { epoch } => {
                     Outcome::ClaimsReleased(self.release_claims(*epoch))
                 }
-                Command::Batch(batch) => Outcome::Batch(self.batch(batch, &mut applied.events)),
+                Command::Batch(batch) => {
+                    Outcome::Batch(self.apply_batch(batch, &mut applied.events))
+                }
                 Command::Reclaim { epoch, limit } => Outcome::Reclaimed {
                     left: self.reclaim(*epoch, *limit, &mut applied.events),
                 },
@@ -154,7 +157,7 @@ impl Directory {
                 Command::PutPatientWebhook {
                     webhook,
                     offline_after_ms,
-                } => Outcome::WebhookPut(self.put_patient_webhook(webhook, *offline_after_ms)),
+                } => Outcome::WebhookPut(self.put_delayed_webhook(webhook, *offline_after_ms)),
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::RemoveKey { name } => Outcome::KeyRemoved(self.keys.remove(name)),
@@ -182,14 +185,15 @@ impl Directory {
             };
             applied.outcomes.push(outcome);
         }
+
         applied.channel_changes = std::mem::take(&mut self.channel_changes);
         self.store_changes(entry.at_ms, &applied.channel_changes);
         applied
     }
 
-    fn raise_form(&mut self, form: u8) {
-        self.is_before_apps |= self.newest_form < FORM_6 && form >= FORM_9;
-        self.newest_form = self.newest_form.max(form);
+    fn raise_format(&mut self, format: u8) {
+        self.is_before_apps |= self.newest_format < FORMAT_6 && format >= FORMAT_9;
+        self.newest_format = self.newest_format.max(format);
     }
 
     /// Moves to a revision whose entry has no command for the directory.
@@ -208,39 +212,45 @@ impl Directory {
     /// Whether a user id is valid in this state. Earlier releases refuse ids above 128 bytes, so
     /// these are valid only if no such release can share the log.
     pub(super) fn is_user(&self, name: &str) -> bool {
-        match self.form() {
-            FORM_6.. => scope::is_valid(name, is_user),
-            FORM_4.. => is_user(name),
+        match self.format() {
+            FORMAT_6.. => scope::is_valid(name, is_user),
+            FORMAT_4.. => is_user(name),
             _ => is_name(name),
         }
     }
 
     /// Format of the state: the newest one of all applied entries. Everything of this format is
     /// allowed, such as user ids above 128 bytes since format 4.
-    pub fn form(&self) -> u8 {
-        self.newest_form.max(FORM_3)
+    pub fn format(&self) -> u8 {
+        self.newest_format.max(FORMAT_3)
     }
 
-    fn open(&mut self, open: &OpenSession, applied: &mut Applied) -> Result<Epoch, OpenRefused> {
+    fn open_session(
+        &mut self,
+        open: &OpenSession,
+        applied: &mut Applied,
+    ) -> Result<Epoch, OpenRefused> {
         check_open(open).map_err(OpenRefused::Invalid)?;
+
         if let Some(incumbent) = self.gateways.get(&open.gateway).cloned() {
             let alive = self.sessions.get(&incumbent.epoch);
             if incumbent.nonce == open.nonce {
                 if open.attempt <= incumbent.attempt {
                     return alive.map(|_| incumbent.epoch).ok_or(OpenRefused::Stale);
                 }
+
                 // Only the process knows whether its sockets are still open. It registers them
                 // again, or their claims run out.
-                self.end(incumbent.epoch, Reason::Replaced, false, applied);
+                self.end_session(incumbent.epoch, Reason::Replaced, false, applied);
             } else if let Some(alive) = alive {
-                let (nonce, addresses) = (incumbent.nonce, alive.session.addresses.clone());
                 return Err(OpenRefused::Conflict {
                     epoch: incumbent.epoch,
-                    nonce,
-                    addresses,
+                    nonce: incumbent.nonce,
+                    addresses: alive.session.addresses.clone(),
                 });
             }
         }
+
         let epoch = self.revision;
         let session = Arc::new(Session {
             gateway: Arc::clone(&open.gateway),
@@ -250,11 +260,12 @@ impl Directory {
             addresses: open.addresses.clone(),
             attachment: None,
         });
-        let incumbent = Incumbent {
+        let incumbent = GatewayRecord {
             nonce: Arc::clone(&open.nonce),
             attempt: open.attempt,
             epoch,
         };
+
         self.gateways.insert(Arc::clone(&open.gateway), incumbent);
         self.sessions
             .insert(epoch, Arc::new(SessionState::new(Arc::clone(&session))));
@@ -265,7 +276,7 @@ impl Directory {
     /// Ends a session in O(1). Its connections are no longer live because the session is not;
     /// `reclaim` does the rest. If the session has ended already and is now known to be fenced,
     /// this releases its claims.
-    pub(super) fn end(
+    pub(super) fn end_session(
         &mut self,
         epoch: Epoch,
         reason: Reason,
@@ -278,10 +289,12 @@ impl Directory {
             }
             return false;
         };
+
         let session = Arc::clone(&alive.session);
         let gateway = Arc::clone(&session.gateway);
         self.live -= alive.connections;
         self.end_drain(&gateway, epoch);
+
         let involved = self.involved.range(ids_of(epoch)).next().is_some();
         if alive.connections > 0 || alive.topics > 0 || involved {
             let claims = !fenced && (alive.exclusive > 0 || involved);
@@ -295,6 +308,7 @@ impl Directory {
                 },
             );
         }
+
         let n = applied.events.len();
         applied.events.push(Event::SessionEnded {
             epoch,
@@ -325,10 +339,12 @@ impl Directory {
         let Some(ended) = self.ended.get(&epoch) else {
             return 0;
         };
-        let (held, mut limit) = (ended.held, limit as usize);
+        let held = ended.held;
+        let mut limit = limit as usize;
         if ended.claims {
             return held;
         }
+
         let involved: Vec<_> = self
             .involved
             .range(ids_of(epoch))
@@ -342,10 +358,11 @@ impl Directory {
                 continue;
             };
             let online = self.is_online(&user);
-            let granted = self.settle(&user, &mut counts);
-            self.tell_granted(granted, !online, events);
+            let granted = self.grant_unblocked(&user, &mut counts);
+            self.emit_opened(granted, !online, events);
         }
-        self.recount(counts);
+        self.apply_deltas(counts);
+
         let slice: Vec<ConnectionId> = self
             .pages
             .scan(epoch, None)
@@ -355,8 +372,9 @@ impl Directory {
         limit -= slice.len();
         let left = held - slice.len() as u64;
         for id in slice {
-            self.take(id);
+            self.remove_connection(id);
         }
+
         let topics: Vec<_> = self
             .topics
             .of_session(epoch, None)
@@ -366,6 +384,8 @@ impl Directory {
         for topic in &topics {
             self.move_topic(topic, epoch, Movement::Departure);
         }
+
+        // A slice that stays below its limit has found the last remains of the session.
         if topics.len() < limit {
             self.ended.remove(&epoch);
         } else if let Some(ended) = self.ended.get_mut(&epoch) {
@@ -375,50 +395,47 @@ impl Directory {
     }
 
     /// Adds the changed numbers of connections to their sessions.
-    pub(super) fn recount(&mut self, counts: SessionDeltas) {
-        for (
-            epoch,
-            SessionDelta {
-                connections,
-                exclusive,
-            },
-        ) in counts.changes()
-        {
+    pub(super) fn apply_deltas(&mut self, counts: SessionDeltas) {
+        for (epoch, delta) in counts.changes() {
             if let Some(alive) = self.sessions.get_mut(&epoch) {
                 let alive = Arc::make_mut(alive);
-                alive.connections = alive.connections.strict_add_signed(connections);
-                alive.exclusive = alive.exclusive.strict_add_signed(exclusive);
-                self.live = self.live.strict_add_signed(connections);
+                alive.connections = alive.connections.strict_add_signed(delta.connections);
+                alive.exclusive = alive.exclusive.strict_add_signed(delta.exclusive);
+                self.live = self.live.strict_add_signed(delta.connections);
             }
         }
     }
 
     /// Adds a connection to the pages and the index. The caller updates the counts of its session.
-    pub(super) fn add(&mut self, id: ConnectionId, connection: &Connection, hash: u64) {
-        let place = self.pages.put(id, connection);
-        let users = self.users.len();
-        self.users.insert(hash, place, &self.pages);
-        self.app_counts
-            .add(&connection.user, id.epoch, self.users.len() > users);
+    pub(super) fn add_connection(&mut self, id: ConnectionId, connection: &Connection, hash: u64) {
+        let location = self.pages.put(id, connection);
+        let users_before = self.users.len();
+        self.users.insert(hash, location, &self.pages);
+
+        let is_first = self.users.len() > users_before;
+        self.app_counts.add(&connection.user, id.epoch, is_first);
     }
 
     /// Removes a connection from the pages and the index. The caller updates the counts of its
     /// session.
-    pub(super) fn take(&mut self, id: ConnectionId) -> Option<Connection> {
-        let place = self.pages.place(id)?;
-        let connection = self.pages.at(place).to_connection();
-        let users = self.users.len();
+    pub(super) fn remove_connection(&mut self, id: ConnectionId) -> Option<Connection> {
+        let location = self.pages.location(id)?;
+        let connection = self.pages.at(location).to_connection();
+
+        let users_before = self.users.len();
         self.users
-            .remove(hash_of(&connection.user), place, &self.pages);
-        self.app_counts
-            .remove(&connection.user, id.epoch, self.users.len() < users);
-        self.pages.remove(place);
+            .remove(hash_of(&connection.user), location, &self.pages);
+        let was_last = self.users.len() < users_before;
+        self.app_counts.remove(&connection.user, id.epoch, was_last);
+
+        // The index reads the connection from its page, so the page changes last.
+        self.pages.remove(location);
         Some(connection)
     }
 
     /// Counts the live connections of a user.
-    pub(super) fn live_of(&self, held: &ConnectionsOfUser<'_>) -> usize {
-        held.runs()
+    pub(super) fn count_live(&self, held: &ConnectionsOfUser<'_>) -> usize {
+        held.counts_by_session()
             .filter(|(epoch, _)| self.sessions.contains_key(epoch))
             .map(|(_, count)| count)
             .sum()
@@ -448,15 +465,17 @@ fn check_open(open: &OpenSession) -> Result<(), Invalid> {
     if !is_name(&open.gateway) || !is_name(&open.nonce) {
         return Err(Invalid::Gateway);
     }
+
     let GatewayAddresses {
         url,
         api,
         peer,
         deliver_url,
     } = &open.addresses;
-    [url, api, peer, deliver_url]
-        .into_iter()
-        .try_for_each(|text| check_text(text.as_ref()))
+    for address in [url, api, peer, deliver_url] {
+        check_text(address.as_ref())?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

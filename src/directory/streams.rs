@@ -64,6 +64,7 @@ impl<'a> StreamName<'a> {
             ("t", name) => (StreamKind::Topic, name),
             _ => return None,
         };
+
         Some(Self {
             generation: Self::generation_of(app)?,
             kind,
@@ -88,9 +89,10 @@ impl<'a> StreamName<'a> {
 
     /// Generation in an [`app_part`](Self::app_part).
     pub fn generation_of(app_part: &str) -> Option<u64> {
-        u64::from_str_radix(app_part, 16)
-            .ok()
-            .filter(|_| app_part.len() == 16)
+        if app_part.len() != 16 {
+            return None;
+        }
+        u64::from_str_radix(app_part, 16).ok()
     }
 }
 

@@ -11,10 +11,11 @@ impl Event {
         let (Self::TopicJoined { topic, .. } | Self::TopicLeft { topic, .. }) = self else {
             return None;
         };
-        Some(
-            Membership::of(topic)
-                .map_or_else(|| Arc::clone(topic), |of| scope::scoped(of.app, of.channel)),
-        )
+
+        match Membership::of(topic) {
+            Some(member) => Some(scope::scoped(member.app, member.channel)),
+            None => Some(Arc::clone(topic)),
+        }
     }
 
     /// User whose connections the event changes, if it concerns a single user.

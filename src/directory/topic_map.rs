@@ -6,8 +6,16 @@ use imbl::OrdMap;
 
 use super::ids::Epoch;
 use super::name_set::{NameSet, Pair};
-use super::read::Topic;
 use super::scope::app_of;
+
+/// Topic with the live sessions that have subscribers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Topic {
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// Epochs of the sessions, in order.
+    pub sessions: Vec<Epoch>,
+}
 
 /// Topic and session.
 type Unpacked = (Arc<str>, Epoch);
@@ -45,10 +53,12 @@ impl TopicMap {
 
     /// Adds a pair without a search. Returns `false` for one that is not above all others.
     pub(super) fn push(&mut self, topic: &str, epoch: Epoch) -> bool {
-        let (pair, last) = (Pair::new(topic, epoch), self.by_topic.last());
+        let pair = Pair::new(topic, epoch);
+        let last = self.by_topic.last();
         if last >= Some(pair) {
             return false;
         }
+
         self.note_added(topic, last.is_none_or(|last| last.bytes != pair.bytes));
         self.by_topic.push(pair);
         self.by_session
@@ -74,11 +84,13 @@ impl TopicMap {
         if !of_session.remove(Pair::new(topic, 0)) {
             return false;
         }
+
         if of_session.len() == 0 {
             self.by_session.remove(&epoch);
         }
         self.by_topic.remove(Pair::new(topic, epoch));
         self.unpacked.take();
+
         let was_last = self.sessions(topic).next().is_none();
         self.count -= u64::from(was_last);
         if was_last && let Some(app) = app_of(topic) {
@@ -125,6 +137,7 @@ impl TopicMap {
             .from(Pair::new(first, 0))
             .filter(move |pair| is_shown(pair.number))
             .peekable();
+
         std::iter::from_fn(move || {
             let first = *pairs.peek()?;
             let sessions = std::iter::from_fn(|| pairs.next_if(|pair| pair.bytes == first.bytes));
@@ -189,10 +202,11 @@ impl TopicMap {
 
     /// Checks that both indexes and the count agree.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.by_session
-            .values()
-            .chain([&self.by_topic])
-            .try_for_each(NameSet::check)?;
+        for names in self.by_session.values() {
+            names.check()?;
+        }
+        self.by_topic.check()?;
+
         let topics = self.grouped("", |_| true).count();
         if topics as u64 != self.count {
             return Err(format!(
@@ -200,6 +214,7 @@ impl TopicMap {
                 self.count
             ));
         }
+
         let of_session = |epoch| {
             self.of_session(epoch, None)
                 .map(move |topic| (topic, epoch))

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use super::apps::Movement;
 use super::batch::BatchContext;
-use super::command::FORM_6;
-use super::ids::Epoch;
+use super::command::FORMAT_6;
 use super::limits::{OP_TOPICS_MAX, SESSION_TOPICS_MAX, is_name};
 use super::outcome::{Event, Invalid, OpRefused};
-use super::read::Topic;
 use super::scope::{self, is_app_topic};
 use super::state::Directory;
+use super::topic_map::Topic;
 
 impl Directory {
     /// Like [`Self::topic_count`], for an app, or with `None` for the default app.
@@ -25,6 +24,7 @@ impl Directory {
         let topics = self
             .topics
             .grouped(first, |epoch| self.sessions.contains_key(&epoch));
+
         self.members
             .0
             .grouped(first, |_| true)
@@ -42,6 +42,7 @@ impl Directory {
             topic: Arc::clone(topic),
             sessions: self.sessions_of(topic),
         };
+
         members.chain(Some(own).filter(|own| !own.sessions.is_empty()))
     }
 
@@ -49,23 +50,27 @@ impl Directory {
     /// topics that are new to the session.
     pub(super) fn join(
         &mut self,
-        work: &mut BatchContext<'_>,
+        context: &mut BatchContext<'_>,
         topics: &[Arc<str>],
     ) -> Result<u32, OpRefused> {
-        check(topics, self.form()).map_err(OpRefused::Invalid)?;
-        if work.topics + topics.len() as u64 > SESSION_TOPICS_MAX {
+        check(topics, self.format()).map_err(OpRefused::Invalid)?;
+        if context.topics + topics.len() as u64 > SESSION_TOPICS_MAX {
             return Err(OpRefused::TopicLimit);
         }
-        let epoch = work.epoch;
-        let joined = topics
-            .iter()
-            .filter(|topic| self.move_topic(topic, epoch, Movement::Arrival));
-        let changed = work.tell_topics(joined, |topic, epoch, gateway| Event::TopicJoined {
-            topic,
-            epoch,
-            gateway,
-        });
-        work.topics += u64::from(changed);
+
+        let mut changed = 0;
+        for topic in topics {
+            if self.move_topic(topic, context.epoch, Movement::Arrival) {
+                changed += 1;
+                context.events.push(Event::TopicJoined {
+                    topic: Arc::clone(topic),
+                    epoch: context.epoch,
+                    gateway: Arc::clone(&context.gateway),
+                });
+            }
+        }
+
+        context.topics += u64::from(changed);
         Ok(changed)
     }
 
@@ -73,52 +78,35 @@ impl Directory {
     /// topics that it had joined.
     pub(super) fn leave(
         &mut self,
-        work: &mut BatchContext<'_>,
+        context: &mut BatchContext<'_>,
         topics: &[Arc<str>],
     ) -> Result<u32, OpRefused> {
-        check(topics, self.form()).map_err(OpRefused::Invalid)?;
-        let epoch = work.epoch;
-        let left = topics
-            .iter()
-            .filter(|topic| self.move_topic(topic, epoch, Movement::Departure));
-        let changed = work.tell_topics(left, |topic, epoch, gateway| Event::TopicLeft {
-            topic,
-            epoch,
-            gateway,
-        });
-        work.topics -= u64::from(changed);
+        check(topics, self.format()).map_err(OpRefused::Invalid)?;
+
+        let mut changed = 0;
+        for topic in topics {
+            if self.move_topic(topic, context.epoch, Movement::Departure) {
+                changed += 1;
+                context.events.push(Event::TopicLeft {
+                    topic: Arc::clone(topic),
+                    epoch: context.epoch,
+                    gateway: Arc::clone(&context.gateway),
+                });
+            }
+        }
+
+        context.topics -= u64::from(changed);
         Ok(changed)
     }
 }
 
-impl BatchContext<'_> {
-    /// Adds an event for each changed topic, and returns their number.
-    fn tell_topics<'a>(
-        &mut self,
-        changed: impl Iterator<Item = &'a Arc<str>>,
-        event: fn(Arc<str>, Epoch, Arc<str>) -> Event,
-    ) -> u32 {
-        let mut count = 0;
-        for topic in changed {
-            count += 1;
-            self.events.push(event(
-                Arc::clone(topic),
-                self.epoch,
-                Arc::clone(&self.gateway),
-            ));
-        }
-        count
-    }
-}
-
-fn check(topics: &[Arc<str>], form: u8) -> Result<(), Invalid> {
+fn check(topics: &[Arc<str>], format: u8) -> Result<(), Invalid> {
     if topics.len() > OP_TOPICS_MAX {
         return Err(Invalid::TooManyTopics);
     }
-    if topics
-        .iter()
-        .all(|topic| is_name(topic) || (form >= FORM_6 && is_app_topic(topic)))
-    {
+
+    let is_valid = |topic: &Arc<str>| is_name(topic) || (format >= FORMAT_6 && is_app_topic(topic));
+    if topics.iter().all(is_valid) {
         Ok(())
     } else {
         Err(Invalid::Topic)

@@ -13,20 +13,19 @@ impl Directory {
             .webhooks()
             .map(|(id, known)| (UrlOwner::Webhook(id), &known.webhook.url));
         let sessions = self.sessions.iter().filter_map(|(epoch, alive)| {
-            alive
-                .session
-                .addresses
-                .deliver_url
-                .as_ref()
-                .map(|url| (UrlOwner::Session(*epoch), url))
+            let url = alive.session.addresses.deliver_url.as_ref()?;
+            Some((UrlOwner::Session(*epoch), url))
         });
         webhooks.chain(sessions)
     }
 
     /// Replaces a URL. Returns whether its owner exists and has the new one.
     pub(super) fn seal_url(&mut self, of: UrlOwner, url: &Arc<str>) -> bool {
+        if !(1..=TEXT_BYTES_MAX).contains(&url.len()) {
+            return false;
+        }
+
         let stored = match of {
-            _ if !(1..=TEXT_BYTES_MAX).contains(&url.len()) => None,
             UrlOwner::Webhook(id) => self
                 .webhooks
                 .get_mut(&id)
@@ -39,6 +38,11 @@ impl Directory {
                 session.and_then(|session| Arc::make_mut(session).addresses.deliver_url.as_mut())
             }
         };
-        stored.map(|stored| *stored = Arc::clone(url)).is_some()
+        let Some(stored) = stored else {
+            return false;
+        };
+
+        *stored = Arc::clone(url);
+        true
     }
 }

@@ -22,7 +22,7 @@ pub(super) enum ConnectionsOfUser<'a> {
 
 impl ConnectionsOfUser<'_> {
     /// Number of connections in each session, ordered by epoch.
-    pub(super) fn runs(&self) -> impl Iterator<Item = (Epoch, usize)> {
+    pub(super) fn counts_by_session(&self) -> impl Iterator<Item = (Epoch, usize)> {
         let (few, many) = self.parts();
         let few = few
             .chunk_by(|(a, _), (b, _)| a.epoch == b.epoch)
@@ -47,18 +47,21 @@ impl ConnectionsOfUser<'_> {
     }
 
     /// Every connection with its position, ordered by id.
-    pub(super) fn places(&self, pages: &Pages) -> impl Iterator<Item = (ConnectionId, Location)> {
+    pub(super) fn locations(
+        &self,
+        pages: &Pages,
+    ) -> impl Iterator<Item = (ConnectionId, Location)> {
         let (few, many) = self.parts();
         let many = many
             .into_iter()
             .flat_map(ConnectionSet::ids)
-            .filter_map(|id| Some((id, pages.place(id)?)));
+            .filter_map(|id| Some((id, pages.location(id)?)));
         few.iter().copied().chain(many)
     }
 
     /// Connections that may be in the way of a claim to a device, ordered by id: those of the
     /// device, and those that claim the whole user. Others may be among them.
-    pub(super) fn near(&self, device: &str, claims_only: bool) -> Vec<ConnectionId> {
+    pub(super) fn rival_candidates(&self, device: &str, claims_only: bool) -> Vec<ConnectionId> {
         let (few, many) = self.parts();
         let groups = [
             Group::User,
@@ -66,6 +69,7 @@ impl ConnectionsOfUser<'_> {
             Group::Sharing(hash_of(device)),
         ];
         let groups = &groups[..if claims_only { 2 } else { 3 }];
+
         let many = many
             .into_iter()
             .flat_map(|many| groups.iter().flat_map(|group| many.of_group(*group)));
@@ -145,10 +149,11 @@ impl ConnectionSet {
     }
 
     /// Adds a connection that is not in the set.
-    pub(super) fn insert(&mut self, place: Location, pages: &Pages) {
-        let id = pages.id_at(place);
-        self.by_group.insert((Group::of(&pages.at(place)), id));
+    pub(super) fn insert(&mut self, location: Location, pages: &Pages) {
+        let id = pages.id_at(location);
+        self.by_group.insert((Group::of(&pages.at(location)), id));
         self.ids.insert(id);
+
         match self
             .counts
             .binary_search_by_key(&id.epoch, |(epoch, _)| *epoch)
@@ -159,12 +164,13 @@ impl ConnectionSet {
     }
 
     /// Removes a connection, if it is in the set.
-    pub(super) fn remove(&mut self, place: Location, pages: &Pages) {
-        let id = pages.id_at(place);
-        self.by_group.remove(&(Group::of(&pages.at(place)), id));
+    pub(super) fn remove(&mut self, location: Location, pages: &Pages) {
+        let id = pages.id_at(location);
+        self.by_group.remove(&(Group::of(&pages.at(location)), id));
         if self.ids.remove(&id).is_none() {
             return;
         }
+
         if let Ok(at) = self
             .counts
             .binary_search_by_key(&id.epoch, |(epoch, _)| *epoch)
@@ -182,11 +188,12 @@ impl ConnectionSet {
         let is_grouped = |id| {
             pages
                 .get(id)
-                .is_some_and(|there| self.by_group.contains(&(Group::of(&there), id)))
+                .is_some_and(|packed| self.by_group.contains(&(Group::of(&packed), id)))
         };
         if ids.len() != self.by_group.len() || !self.ids().all(is_grouped) {
             return Err(format!("{ids:?} are grouped as {:?}", self.by_group));
         }
+
         let counts: Vec<_> = ids
             .chunk_by(|a, b| a.epoch == b.epoch)
             .map(|run| (run[0].epoch, run.len()))

@@ -39,8 +39,8 @@ impl Slot {
     const MANY: u64 = 1 << Location::BITS;
     const TAG: u64 = !(Self::MANY | (Self::MANY - 1));
 
-    fn at(hash: u64, place: Location) -> Self {
-        Self(Self::tag(hash) | place.bits())
+    fn at(hash: u64, location: Location) -> Self {
+        Self(Self::tag(hash) | location.bits())
     }
 
     fn many(hash: u64) -> Self {
@@ -52,7 +52,7 @@ impl Slot {
     }
 
     /// Position of the connection; `None` for a marker.
-    fn place(self) -> Option<Location> {
+    fn location(self) -> Option<Location> {
         (self.0 & Self::MANY == 0).then(|| Location::from_bits(self.0 & !Self::TAG))
     }
 }
@@ -115,37 +115,44 @@ impl UserIndex {
         {
             return Some(ConnectionsOfUser::Many(many));
         }
-        let mut found = places_of(tagged, user, pages).map(|place| (pages.id_at(place), place));
+
+        let mut found =
+            locations_of(tagged, user, pages).map(|location| (pages.id_at(location), location));
         let first = found.next()?;
         let Some(second) = found.next() else {
             return Some(ConnectionsOfUser::One(first));
         };
+
         let mut few: Vec<_> = [first, second].into_iter().chain(found).collect();
         few.sort_unstable();
         Some(ConnectionsOfUser::Few(few))
     }
 
     /// Adds a connection that is already in `pages`.
-    pub(super) fn insert(&mut self, hash: u64, place: Location, pages: &Pages) {
+    pub(super) fn insert(&mut self, hash: u64, location: Location, pages: &Pages) {
         let shard = shard_mut(&mut self.rows, hash);
         let others = tagged(shard, hash);
-        if !others.is_empty() {
-            let user = pages.at(place).user;
+        if others.is_empty() {
+            self.count += 1;
+        } else {
+            let user = pages.at(location).user;
             if others.last() == Some(&Slot::many(hash))
                 && let Some(many) = self.many.get_mut(user)
             {
-                many.insert(place, pages);
+                many.insert(location, pages);
                 self.in_many += 1;
                 return;
             }
-            let of_user: Vec<Location> = places_of(others, user, pages).collect();
+
+            let of_user: Vec<Location> = locations_of(others, user, pages).collect();
             if of_user.len() == FEW {
                 let mut many = ConnectionSet::default();
-                many.insert(place, pages);
-                for place in of_user {
-                    many.insert(place, pages);
-                    remove_slot(shard, Slot::at(hash, place));
+                many.insert(location, pages);
+                for location in of_user {
+                    many.insert(location, pages);
+                    remove_slot(shard, Slot::at(hash, location));
                 }
+
                 self.many.insert(user.into(), many);
                 insert_slot(shard, Slot::many(hash));
                 self.slots = self.slots + 1 - FEW;
@@ -153,24 +160,24 @@ impl UserIndex {
                 return;
             }
             self.count += usize::from(of_user.is_empty());
-        } else {
-            self.count += 1;
         }
-        insert_slot(shard, Slot::at(hash, place));
+
+        insert_slot(shard, Slot::at(hash, location));
         self.slots += 1;
     }
 
     /// Removes a connection that is still in `pages`.
-    pub(super) fn remove(&mut self, hash: u64, place: Location, pages: &Pages) {
+    pub(super) fn remove(&mut self, hash: u64, location: Location, pages: &Pages) {
         let shard = shard_mut(&mut self.rows, hash);
-        if remove_slot(shard, Slot::at(hash, place)) {
+        if remove_slot(shard, Slot::at(hash, location)) {
             self.slots -= 1;
             let others = tagged(shard, hash);
             let is_last = others.is_empty()
-                || places_of(others, pages.at(place).user, pages)
+                || locations_of(others, pages.at(location).user, pages)
                     .next()
                     .is_none();
             self.count -= usize::from(is_last);
+
             if shard.is_empty() {
                 // Frees the empty shard. Small blocks all over the memory would keep the allocator
                 // from returning what is between them.
@@ -178,20 +185,23 @@ impl UserIndex {
             }
             return;
         }
-        let user = pages.at(place).user;
+
+        // A connection without a slot is in the separate set of its user.
+        let user = pages.at(location).user;
         let Some(many) = self.many.get_mut(user) else {
             return;
         };
-        many.remove(place, pages);
+        many.remove(location, pages);
         self.in_many -= 1;
+
         if many.len() < FEW / 2 {
-            let places: Vec<Location> = many.ids().filter_map(|id| pages.place(id)).collect();
+            let locations: Vec<Location> = many.ids().filter_map(|id| pages.location(id)).collect();
             self.many.remove(user);
             remove_slot(shard, Slot::many(hash));
-            self.slots = self.slots + places.len() - 1;
-            self.in_many -= places.len();
-            for place in places {
-                insert_slot(shard, Slot::at(hash, place));
+            self.slots = self.slots + locations.len() - 1;
+            self.in_many -= locations.len();
+            for location in locations {
+                insert_slot(shard, Slot::at(hash, location));
             }
         }
     }
@@ -211,7 +221,9 @@ impl UserIndex {
     /// that the counts match.
     pub(super) fn check(&self, pages: &Pages) -> Result<(), String> {
         let mut users: BTreeMap<&str, usize> = BTreeMap::new();
-        let (mut slots, mut in_many, mut signs) = (0, 0, 0);
+        let mut slots = 0;
+        let mut in_many = 0;
+        let mut markers = 0;
         for shard in self
             .rows
             .iter()
@@ -223,24 +235,21 @@ impl UserIndex {
                 return Err(format!("a shard of the index is not in order: {shard:?}"));
             }
             for slot in &**shard {
-                let Some(place) = slot.place() else {
-                    signs += 1;
+                let Some(location) = slot.location() else {
+                    markers += 1;
                     continue;
                 };
-                let user = pages.at(place).user;
+                let user = pages.at(location).user;
                 let hash = hash_of(user);
-                if self
-                    .shard(hash)
-                    .iter()
-                    .filter(|other| **other == Slot::at(hash, place))
-                    .count()
-                    != 1
-                {
+                let expected = Slot::at(hash, location);
+                let copies = self.shard(hash).iter().filter(|other| **other == expected);
+                if copies.count() != 1 {
                     return Err(format!("the index holds {slot:?}, which belongs to {user}"));
                 }
                 *users.entry(user).or_insert(0) += 1;
             }
         }
+
         for (user, many) in &self.many {
             many.check(pages)?;
             in_many += many.len();
@@ -260,7 +269,8 @@ impl UserIndex {
                 return Err(format!("{user} is in the index twice"));
             }
         }
-        let counts = (users.len(), slots, in_many, signs);
+
+        let counts = (users.len(), slots, in_many, markers);
         if counts != (self.count, self.slots, self.in_many, self.many.len())
             || users.values().any(|few| *few > FEW)
         {
@@ -273,14 +283,14 @@ impl UserIndex {
     }
 
     fn shard(&self, hash: u64) -> &[Slot] {
-        let (row, column) = place(hash);
+        let (row, column) = row_and_column(hash);
         let shard = self.rows[row].as_ref().and_then(|row| row[column].as_ref());
         shard.map_or(&[], |shard| shard)
     }
 }
 
 /// Row and column of the shard, from the top bits of the hash.
-fn place(hash: u64) -> (usize, usize) {
+fn row_and_column(hash: u64) -> (usize, usize) {
     let shard = (hash >> (u64::BITS - 2 * ROW_BITS)) as usize;
     (shard / ROWS, shard % ROWS)
 }
@@ -290,7 +300,7 @@ fn shard_mut(rows: &mut [Option<Arc<Row>>], hash: u64) -> &mut Shard {
 }
 
 fn shard_slot(rows: &mut [Option<Arc<Row>>], hash: u64) -> &mut Option<Arc<Shard>> {
-    let (row, column) = place(hash);
+    let (row, column) = row_and_column(hash);
     let row = rows[row].get_or_insert_with(|| Arc::new(vec![None; ROWS]));
     &mut Arc::make_mut(row)[column]
 }
@@ -324,11 +334,11 @@ fn guess(shard: &[Slot], slot: Slot) -> usize {
 }
 
 /// Positions among these slots that belong to the user.
-fn places_of(tagged: &[Slot], user: &str, pages: &Pages) -> impl Iterator<Item = Location> {
+fn locations_of(tagged: &[Slot], user: &str, pages: &Pages) -> impl Iterator<Item = Location> {
     tagged
         .iter()
-        .filter_map(|slot| slot.place())
-        .filter(move |place| pages.user_is(*place, user))
+        .filter_map(|slot| slot.location())
+        .filter(move |location| pages.user_is(*location, user))
 }
 
 /// Inserts a slot. A full shard grows by an eighth and does not double: the unused capacity of
@@ -337,6 +347,7 @@ fn insert_slot(shard: &mut Shard, slot: Slot) {
     if shard.len() == shard.capacity() {
         shard.reserve_exact((shard.len() / 8).max(2));
     }
+
     let at = first_from(shard, slot);
     shard.insert(at, slot);
 }
@@ -347,6 +358,7 @@ fn remove_slot(shard: &mut Shard, slot: Slot) -> bool {
     if shard.get(at) != Some(&slot) {
         return false;
     }
+
     shard.remove(at);
     if shard.capacity() > shard.len() + shard.len() / 4 + 2 {
         shard.shrink_to(shard.len() + shard.len() / 8);

@@ -73,6 +73,7 @@ impl Webhook {
             (Some(_), "") => true,
             _ => is_user(prefix),
         };
+
         (1..=TEXT_BYTES_MAX).contains(&self.url.len())
             && (1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret)
             && self.types.len() <= WEBHOOK_TYPES_MAX
@@ -165,15 +166,15 @@ impl DeadLetter {
 /// Drops the oldest letters beyond the limits.
 pub fn trim_letters(letters: &mut Vec<DeadLetter>) {
     let mut bytes = 0;
-    let newest = letters
-        .iter()
-        .rev()
-        .take(DEAD_LETTERS_MAX)
-        .take_while(|letter| {
-            bytes += letter.bytes();
-            bytes <= DEAD_LETTER_BYTES_MAX
-        });
-    let kept = newest.count();
+    let mut kept = 0;
+    for letter in letters.iter().rev().take(DEAD_LETTERS_MAX) {
+        bytes += letter.bytes();
+        if bytes > DEAD_LETTER_BYTES_MAX {
+            break;
+        }
+        kept += 1;
+    }
+
     letters.drain(..letters.len() - kept);
 }
 
@@ -213,6 +214,8 @@ impl Directory {
         if !webhook.is_within_limits(|name| self.is_user(name)) || !has_app {
             return Err(WebhookRefused::Invalid);
         }
+
+        // A repeated request gets the webhook that its first copy has registered.
         if let Some((id, _)) = self
             .webhooks
             .iter()
@@ -220,6 +223,7 @@ impl Directory {
         {
             return Ok(*id);
         }
+
         let own = self
             .webhooks
             .values()
@@ -231,6 +235,7 @@ impl Directory {
         if self.webhooks.contains_key(&self.revision) {
             return Err(WebhookRefused::NotAlone);
         }
+
         let report = WebhookReport {
             next: FeedPlace::after((self.revision, None)),
             ..WebhookReport::default()
@@ -245,14 +250,14 @@ impl Directory {
     }
 
     /// Like [`Self::put_webhook`], with a delay of `user.offline` for users who may return in time.
-    pub(super) fn put_patient_webhook(
+    pub(super) fn put_delayed_webhook(
         &mut self,
         webhook: &Webhook,
         offline_after_ms: u32,
     ) -> Result<Revision, WebhookRefused> {
         let id = self.put_webhook(webhook)?;
         if id == self.revision && offline_after_ms > 0 {
-            self.patience
+            self.offline_delays
                 .insert(id, offline_after_ms.min(OFFLINE_AFTER_MS_MAX));
         }
         Ok(id)
@@ -260,23 +265,26 @@ impl Directory {
 
     /// Replaces the secret of a webhook. Returns whether the webhook exists and has the new one.
     pub(super) fn seal_webhook(&mut self, id: Revision, secret: &Secret) -> bool {
-        let is_valid = (1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret.reveal().len());
-        let Some(known) = self.webhooks.get_mut(&id).filter(|_| is_valid) else {
+        if !(1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret.reveal().len()) {
+            return false;
+        }
+        let Some(known) = self.webhooks.get_mut(&id) else {
             return false;
         };
+
         Arc::make_mut(known).webhook.secret = secret.clone();
         true
     }
 
     /// Removes a webhook, and returns whether it existed.
     pub(super) fn remove_webhook(&mut self, id: Revision) -> bool {
-        self.patience.remove(&id);
+        self.offline_delays.remove(&id);
         self.webhooks.remove(&id).is_some()
     }
 
     /// Time that a user has to stay offline before the webhook gets `user.offline`, in ms.
     pub fn offline_after_ms(&self, webhook: Revision) -> u32 {
-        self.patience.get(&webhook).copied().unwrap_or(0)
+        self.offline_delays.get(&webhook).copied().unwrap_or(0)
     }
 
     /// Stores the progress and the new dead letters of a webhook, unless the report is older than
@@ -290,8 +298,9 @@ impl Directory {
         let Some(known) = self.webhooks.get_mut(&id) else {
             return false;
         };
+
         let known = Arc::make_mut(known);
-        record_report((&mut known.report, &mut known.letters), report, letters)
+        record_report(&mut known.report, &mut known.letters, report, letters)
     }
 
     /// All webhooks, ordered by number.
@@ -316,9 +325,10 @@ impl Directory {
                 || !webhook.is_within_limits(is_stored_user)
                 || !is_within_limits(report, letters)
         };
+
         match self.webhooks.iter().find(is_wrong) {
             Some((id, known)) => Err(format!("webhook {id} is invalid: {known:?}")),
-            None if self.webhooks.len() > self.of_all_apps(WEBHOOKS_MAX) => {
+            None if self.webhooks.len() > self.limit_of_all_apps(WEBHOOKS_MAX) => {
                 Err(format!("there are {} webhooks", self.webhooks.len()))
             }
             None => Ok(()),
@@ -332,7 +342,8 @@ fn is_stored_user(name: &str) -> bool {
 
 /// Replaces a report and adds the new letters, unless the report goes back or exceeds a limit.
 pub(super) fn record_report(
-    (before, known): (&mut WebhookReport, &mut Vec<DeadLetter>),
+    before: &mut WebhookReport,
+    known: &mut Vec<DeadLetter>,
     report: &WebhookReport,
     letters: &[DeadLetter],
 ) -> bool {
@@ -342,12 +353,9 @@ pub(super) fn record_report(
     if goes_back || !is_within_limits(report, letters) {
         return false;
     }
-    known.extend(
-        letters
-            .iter()
-            .filter(|letter| letter.number > before.dead)
-            .cloned(),
-    );
+
+    let new_letters = letters.iter().filter(|letter| letter.number > before.dead);
+    known.extend(new_letters.cloned());
     trim_letters(known);
     *before = report.clone();
     true
@@ -359,6 +367,7 @@ pub(super) fn is_within_limits(report: &WebhookReport, letters: &[DeadLetter]) -
         .failing
         .as_ref()
         .map_or(0, |failing| failing.error.len());
+
     report.behind.len() <= WEBHOOK_BEHIND_MAX
         && report
             .behind

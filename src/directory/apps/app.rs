@@ -146,11 +146,11 @@ impl App {
 
     /// Whether two apps differ at most in their versions.
     pub fn is_same(&self, other: &Self) -> bool {
-        *other
-            == Self {
-                version: other.version,
-                ..self.clone()
-            }
+        let at_same_version = Self {
+            version: other.version,
+            ..self.clone()
+        };
+        *other == at_same_version
     }
 
     /// Whether this is a later version of an app with the same id, and not a new app after its
@@ -181,6 +181,7 @@ impl App {
                 && webhook.events.is_sorted_by(|one, next| one < next)
                 && is_optional_name(&webhook.channel_prefix)
         };
+
         is_app_id(&self.id)
             && is_app_key(&self.key)
             // An encrypted secret is less than twice as long as the longest plain one.
@@ -240,9 +241,14 @@ impl Apps {
             AppChange::Put(app) => self.by_id.insert(Arc::clone(&app.id), Arc::clone(app)),
             AppChange::Removed(id) => self.by_id.remove(id),
         };
-        if let Some(former) = former.filter(|former| self.with_key(&former.key) == Some(former)) {
+
+        // Another app may have taken the former key already.
+        if let Some(former) = former
+            && self.with_key(&former.key) == Some(&former)
+        {
             self.by_key.remove(&former.key);
         }
+
         if let AppChange::Put(app) = change {
             self.by_key.insert(Arc::clone(&app.key), app);
         }

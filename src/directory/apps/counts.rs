@@ -1,6 +1,7 @@
 //! Numbers of connections and users of each app. They are derived from the connections, so
 //! snapshots do not contain them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -22,21 +23,24 @@ struct Counts {
 
 impl AppCounts {
     pub(crate) fn add(&mut self, user: &str, epoch: Epoch, is_first: bool) {
-        let Some(app) = scope::split(user).0 else {
+        let Some(app) = scope::app_of(user) else {
             return;
         };
+
         let counts = self.0.entry(app.into()).or_default();
         counts.users += u64::from(is_first);
         *counts.connections.entry(epoch).or_default() += 1;
     }
 
     pub(crate) fn remove(&mut self, user: &str, epoch: Epoch, was_last: bool) {
-        let Some(app) = scope::split(user).0 else {
+        let Some(app) = scope::app_of(user) else {
             return;
         };
+
         let counts = self.0.get_mut(app).expect("the connection was counted");
         counts.users -= u64::from(was_last);
         counts.connections[&epoch] -= 1;
+
         if counts.connections[&epoch] == 0 {
             counts.connections.remove(&epoch);
         }
@@ -73,6 +77,8 @@ impl Directory {
                 ..stats
             };
         }
+
+        // The default app has no counts of its own.
         for other in self.app_counts.0.keys().map(|app| self.stats_of(Some(app))) {
             stats.connections -= other.connections;
             stats.users -= other.users;
@@ -85,6 +91,7 @@ impl Directory {
         let Some(session) = self.sessions.get(&epoch) else {
             return 0;
         };
+
         let in_session = |counts: &Counts| counts.connections.get(&epoch).copied().unwrap_or(0);
         match app {
             Some(app) => self.app_counts.0.get(app).map_or(0, in_session),
@@ -94,13 +101,14 @@ impl Directory {
 
     /// Counts the connections of all apps from scratch.
     pub(crate) fn count_apps(&self) -> AppCounts {
-        let (mut counts, mut users) = (AppCounts::default(), std::collections::BTreeSet::new());
-        for (id, connection) in self
-            .pages
-            .iter()
-            .filter(|(_, there)| scope::split(there.user).0.is_some())
-        {
-            counts.add(connection.user, id.epoch, users.insert(connection.user));
+        let mut counts = AppCounts::default();
+        let mut users = BTreeSet::new();
+
+        for (id, connection) in self.pages.iter() {
+            if scope::app_of(connection.user).is_some() {
+                let is_first = users.insert(connection.user);
+                counts.add(connection.user, id.epoch, is_first);
+            }
         }
         counts
     }

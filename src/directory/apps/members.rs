@@ -8,9 +8,8 @@
 use std::sync::Arc;
 
 use crate::ids::Epoch;
-use crate::read::Topic;
 use crate::scope::Membership;
-use crate::topic_map::TopicMap;
+use crate::topic_map::{Topic, TopicMap};
 
 /// Memberships with their sessions, live or ended. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -29,13 +28,8 @@ impl Members {
 
     /// Whether the user is a member of the channel, with any `info`.
     pub fn contains(&self, member: &Membership<'_>) -> bool {
-        self.with_prefix(Membership::prefix(&[
-            member.app,
-            member.channel,
-            member.user,
-        ]))
-        .next()
-        .is_some()
+        let prefix = Membership::prefix(&[member.app, member.channel, member.user]);
+        self.with_prefix(prefix).next().is_some()
     }
 
     /// Members of a channel ordered by user, each once.
@@ -87,10 +81,10 @@ impl Members {
     /// Apps in which a session has memberships.
     pub(super) fn apps_of(&self, epoch: Epoch) -> impl Iterator<Item = Arc<str>> {
         let first_after = move |after: Option<&Arc<str>>| {
-            Some(Arc::<str>::from(
-                Membership::of(self.0.of_session(epoch, after).next()?)?.app,
-            ))
+            let topic = self.0.of_session(epoch, after).next()?;
+            Some(Arc::<str>::from(Membership::of(topic)?.app))
         };
+
         // A space sorts behind the separator, and before every character of an id.
         let behind = |app: &str| Arc::from(format!("{}{app} ", Membership::prefix(&[])));
         std::iter::successors(first_after(None), move |app| {

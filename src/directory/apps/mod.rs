@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{FORM_6, FORM_10, Policy, Register};
+use super::command::{FORMAT_6, FORMAT_10, Policy, Register};
 use super::ids::{Epoch, Revision};
 use super::limits::{APPS_MAX, OP_TOPICS_MAX};
 use super::outcome::{Event, Invalid, OpRefused};
@@ -114,7 +114,7 @@ impl Directory {
 
     /// Whether the cluster has or had an app. Up to format 8, only the format records this.
     pub fn has_had_apps(&self) -> bool {
-        self.form() >= FORM_6 && !self.is_before_apps
+        self.format() >= FORMAT_6 && !self.is_before_apps
     }
 
     /// Whether the app of a stored name exists.
@@ -152,24 +152,33 @@ impl Directory {
             AppCommand::Put(app) => self.put_app(app)?,
             AppCommand::Remove(id) => self.remove_app(id),
             AppCommand::DropMembers { app, epoch } => self.drop_members(app, *epoch, events),
-            AppCommand::ReportWebhooks { app, posted } => {
-                let known = self
-                    .posted
-                    .get_mut(app)
-                    .filter(|known| **known < *posted && *posted < self.revision);
-                let is_news = known.map(|known| *known = *posted).is_some();
-                if let Some(outbox) = self.outboxes.get_mut(app).filter(|_| is_news) {
-                    outbox.forget(*posted);
-                }
-                is_news
-            }
+            AppCommand::ReportWebhooks { app, posted } => self.report_posted(app, *posted),
             AppCommand::ReportReceiver(report) => self.report_receiver(report),
         })
     }
 
+    /// Advances the revision up to which an app's changes were posted. Returns whether it moved.
+    fn report_posted(&mut self, app: &str, posted: Revision) -> bool {
+        let Some(known) = self.posted.get_mut(app) else {
+            return false;
+        };
+        if posted <= *known || posted >= self.revision {
+            return false;
+        }
+
+        *known = posted;
+        if let Some(outbox) = self.outboxes.get_mut(app) {
+            outbox.forget(posted);
+        }
+        true
+    }
+
     fn put_app(&mut self, app: &App) -> Result<bool, AppRefused> {
+        if !app.is_within_limits() {
+            return Err(AppRefused::Invalid);
+        }
+
         match self.apps.get(&app.id) {
-            _ if !app.is_within_limits() => return Err(AppRefused::Invalid),
             Some(known) if known.is_same(app) => return Ok(false),
             Some(_) if app.version == 0 => return Err(AppRefused::IdTaken),
             known if known.map_or(0, |known| known.version) != app.version => {
@@ -178,13 +187,12 @@ impl Directory {
             None if self.apps.len() >= APPS_MAX => return Err(AppRefused::TooMany),
             _ => {}
         }
-        if self
-            .apps
-            .with_key(&app.key)
-            .is_some_and(|other| other.id != app.id)
-        {
+
+        let key_owner = self.apps.with_key(&app.key);
+        if key_owner.is_some_and(|other| other.id != app.id) {
             return Err(AppRefused::KeyTaken);
         }
+
         self.is_before_apps = false;
         self.posted
             .entry(Arc::clone(&app.id))
@@ -201,21 +209,19 @@ impl Directory {
         if self.posted.remove(id).is_none() {
             return false;
         }
+
         self.outboxes.remove(id);
         self.remove_rules_of(id);
         self.apps.change(AppChange::Removed(Arc::clone(id)));
-        let is_of_app = |name: &Arc<str>| scope::split(name).0 == Some(&**id);
+
+        let is_of_app = |name: &Arc<str>| scope::app_of(name) == Some(&**id);
         for key in self.keys.clone().iter().filter(|key| is_of_app(&key.name)) {
             self.keys.remove(&key.name);
         }
+
         for (number, known) in self.webhooks.clone() {
-            if known
-                .webhook
-                .user
-                .iter()
-                .chain(&known.webhook.prefix)
-                .any(is_of_app)
-            {
+            let webhook = &known.webhook;
+            if webhook.user.iter().chain(&webhook.prefix).any(is_of_app) {
                 self.remove_webhook(number);
             }
         }
@@ -226,6 +232,7 @@ impl Directory {
         if self.sessions.contains_key(&epoch) {
             return false;
         }
+
         let topics = self.members.of_session(epoch, app, OP_TOPICS_MAX);
         for topic in &topics {
             self.move_topic(topic, epoch, Movement::Expiry);
@@ -246,19 +253,21 @@ impl Directory {
         movement: Movement,
     ) -> bool {
         let member = Membership::of(topic);
-        let (app, channel) = member.map_or_else(
-            || scope::split(topic),
-            |member| (Some(member.app), member.channel),
-        );
-        let app = app
+        let (app, channel) = match member {
+            Some(member) => (Some(member.app), member.channel),
+            None => scope::split(topic),
+        };
+        let app_with_webhooks = app
             .and_then(|id| self.apps.get(id))
             .filter(|app| !app.webhooks.is_empty())
             .cloned();
+
         let is_occupied = |state: &Self| match &member {
             Some(member) => state.members.contains(member),
             None => state.topics.sessions(topic).next().is_some(),
         };
-        let before = app.map(|app| (app, is_occupied(self)));
+        let was_occupied = app_with_webhooks.is_some() && is_occupied(self);
+
         let pairs = if member.is_some() {
             &mut self.members.0
         } else {
@@ -268,14 +277,14 @@ impl Directory {
             Movement::Arrival => pairs.insert(topic, epoch),
             Movement::Departure | Movement::Expiry => pairs.remove(topic, epoch),
         };
-        if let Some((app, _)) =
-            before.filter(|(_, was_occupied)| *was_occupied != is_occupied(self))
+
+        if let Some(app) = app_with_webhooks
+            && was_occupied != is_occupied(self)
         {
-            let (app, user) = (Arc::clone(&app.id), member.map(|member| member.user.into()));
             self.channel_changes.push(ChannelChange {
-                app,
+                app: Arc::clone(&app.id),
                 channel: channel.into(),
-                user,
+                user: member.map(|member| member.user.into()),
                 movement,
             });
         }
@@ -284,9 +293,9 @@ impl Directory {
 
     /// Whether the limit of an app may refuse this registration only because the state is older
     /// than format 10.
-    pub fn needs_form_10(&self, register: &Register) -> bool {
+    pub fn needs_format_10(&self, register: &Register) -> bool {
         let app = || scope::app_of(&register.user).and_then(|id| self.apps.get(id));
-        self.form() < FORM_10
+        self.format() < FORMAT_10
             && takes_over(register)
             && app().is_some_and(|app| app.settings.connections_max > 0)
     }
@@ -298,21 +307,22 @@ impl Directory {
         register: &Register,
         rivals: &[Rival],
     ) -> Result<(), OpRefused> {
-        let Some(id) = scope::split(&register.user).0 else {
+        let Some(id) = scope::app_of(&register.user) else {
             return Ok(());
         };
-        let max = self
-            .apps
-            .get(id)
-            .ok_or(OpRefused::Invalid(Invalid::User))?
-            .settings
-            .connections_max;
+
+        let app = self.apps.get(id).ok_or(OpRefused::Invalid(Invalid::User))?;
+        let max = app.settings.connections_max;
+
         // Clients of a drained gateway connect elsewhere before they leave.
         let is_counted = |epoch| self.sessions.contains_key(&epoch) && !self.is_drained(epoch);
         let is_replaced =
-            |rival: &Rival| rival.standing == RivalState::Live && is_counted(rival.id.epoch);
+            |rival: &Rival| rival.state == RivalState::Live && is_counted(rival.id.epoch);
         let has_place = register.since.is_some()
-            || self.form() >= FORM_10 && takes_over(register) && rivals.iter().any(is_replaced);
+            || (self.format() >= FORMAT_10
+                && takes_over(register)
+                && rivals.iter().any(is_replaced));
+
         let is_full =
             max > 0 && !has_place && self.app_counts.connections(id, is_counted) >= max.into();
         if is_full {
@@ -332,6 +342,7 @@ impl Directory {
         if let Some(app) = self.apps.iter().find(is_wrong) {
             return Err(format!("the app {} is invalid: {app:?}", app.id));
         }
+
         if self.app_counts != self.count_apps() {
             return Err(format!(
                 "apps have {:?}, counted as {:?}",
@@ -339,6 +350,7 @@ impl Directory {
                 self.app_counts
             ));
         }
+
         self.check_outboxes()?;
         self.members.0.check()
     }

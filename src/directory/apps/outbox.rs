@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::ChannelChange;
-use crate::command::FORM_8;
+use crate::command::FORMAT_8;
 use crate::ids::Revision;
 use crate::limits::APP_WEBHOOKS_MAX;
 use crate::state::Directory;
@@ -64,6 +64,7 @@ pub fn add_changes(
         outbox
             .changes
             .insert(FeedPlace { revision, n }, (at_ms, change));
+
         if outbox.changes.len() > CHANGES_MAX {
             outbox.changes = outbox.changes.without_min().1;
             outbox.dropped += 1;
@@ -74,10 +75,8 @@ pub fn add_changes(
 impl AppOutbox {
     /// Forgets the changes up to a revision.
     pub fn forget(&mut self, posted: Revision) {
-        while let Some(&(first, _)) = self
-            .changes
-            .get_min()
-            .filter(|(first, _)| first.revision <= posted)
+        while let Some(&(first, _)) = self.changes.get_min()
+            && first.revision <= posted
         {
             self.changes.remove(&first);
         }
@@ -92,7 +91,7 @@ impl Directory {
 
     /// Stores the changes of the entry that was just applied.
     pub(crate) fn store_changes(&mut self, at_ms: u64, changes: &[ChannelChange]) {
-        if self.form() >= FORM_8 {
+        if self.format() >= FORMAT_8 {
             // The entry may have removed the app.
             let changes = changes
                 .iter()
@@ -103,30 +102,31 @@ impl Directory {
     }
 
     /// Records a report, unless it goes back. Returns whether it is recorded.
-    pub(super) fn report_receiver(
-        &mut self,
-        ReceiverReport {
+    pub(super) fn report_receiver(&mut self, report: &ReceiverReport) -> bool {
+        let ReceiverReport {
             app,
             receiver,
             current,
             progress,
-        }: &ReceiverReport,
-    ) -> bool {
+        } = report;
         if self.apps.get(app).is_none()
             || current.len() > APP_WEBHOOKS_MAX
             || !current.contains(receiver)
         {
             return false;
         }
+
         let receivers = &mut self.outboxes.entry(Arc::clone(app)).or_default().receivers;
         *receivers = receivers
             .clone()
             .into_iter()
             .filter(|(key, _)| current.contains(key))
             .collect();
+
         let known = Arc::make_mut(receivers.entry(*receiver).or_default());
         record_report(
-            (&mut known.report, &mut known.letters),
+            &mut known.report,
+            &mut known.letters,
             &progress.report,
             &progress.letters,
         )
@@ -145,13 +145,13 @@ impl Directory {
                     .values()
                     .all(|known| is_within_limits(&known.report, &known.letters))
         };
-        let wrong = self
-            .outboxes
-            .iter()
-            .find(|(app, outbox)| !is_right(app, outbox));
-        wrong.map_or(Ok(()), |(app, _)| {
-            Err(format!("the outbox of the app {app} is invalid"))
-        })
+
+        for (app, outbox) in &self.outboxes {
+            if !is_right(app, outbox) {
+                return Err(format!("the outbox of the app {app} is invalid"));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -13,19 +13,18 @@ use crate::state::Directory;
 impl Directory {
     /// Whether a removed app with this id has left bans, logouts, sessions or live connections.
     pub fn has_remains_of(&self, id: &str) -> bool {
+        if self.apps.get(id).is_some() {
+            return false;
+        }
+
         let prefix = scope::scoped(id, "");
-        let is_of_app =
-            |user: Option<&Arc<str>>| user.is_some_and(|user| user.starts_with(&*prefix));
-        self.apps.get(id).is_none()
-            && (is_of_app(self.bans.after(Some(&prefix)).next().map(|(user, _)| user))
-                || is_of_app(
-                    self.revocations
-                        .after(Some(&prefix))
-                        .next()
-                        .map(|(user, _)| user),
-                )
-                || self.sessions_of_apps().any(|(_, app)| app == id)
-                || self.stats_of(Some(id)).connections > 0)
+        let next_ban = self.bans.after(Some(&prefix)).next();
+        let next_logout = self.revocations.after(Some(&prefix)).next();
+
+        next_ban.is_some_and(|(user, _)| user.starts_with(&*prefix))
+            || next_logout.is_some_and(|(user, _)| user.starts_with(&*prefix))
+            || self.sessions_of_apps().any(|(_, app)| app == id)
+            || self.stats_of(Some(id)).connections > 0
     }
 
     /// Commands that end the sessions, bans and logouts of removed apps.
@@ -45,16 +44,17 @@ impl Directory {
             user: Arc::clone(user),
             made: Some(ban.made),
         });
+
         let logouts = self.of_removed_apps(self.revocations.by_user());
-        sessions
-            .chain(bans)
-            .chain(logouts.map(|(user, logout)| Command::ForgetRevocation {
-                user: Arc::clone(user),
-                made: logout.made,
-            }))
+        let logouts = logouts.map(|(user, logout)| Command::ForgetRevocation {
+            user: Arc::clone(user),
+            made: logout.made,
+        });
+
+        sessions.chain(bans).chain(logouts)
     }
 
-    /// Sessions on the streams of apps that are live or still have claims, each with its app.
+    /// Attached sessions of apps that are live or still have claims, each with its app.
     fn sessions_of_apps(&self) -> impl Iterator<Item = (Epoch, &str)> {
         let with_claims = self.ended_sessions().filter(|ended| ended.claims);
         let ended =
@@ -78,6 +78,7 @@ impl Directory {
         let apps = std::iter::successors(first_from(Arc::default()), move |app| {
             first_from(scope::upper_bound(app))
         });
+
         let removed = apps.filter(|app| self.apps.get(app).is_none());
         removed.flat_map(|app| by_user.range(scope::scoped(app, "")..scope::upper_bound(app)))
     }

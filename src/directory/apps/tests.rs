@@ -36,7 +36,9 @@ fn put(directory: &mut Directory, app: App) -> Outcome {
 fn with_sessions() -> Directory {
     let mut directory = Directory::new();
     for gateway in ["gw-1", "gw-2"] {
-        let (gateway, nonce, addresses) = (gateway.into(), "n".into(), GatewayAddresses::default());
+        let gateway = gateway.into();
+        let nonce = "n".into();
+        let addresses = GatewayAddresses::default();
         apply(
             &mut directory,
             Command::OpenSession(OpenSession {
@@ -73,7 +75,9 @@ fn is_granted(
     user: Arc<str>,
     since: Option<Revision>,
 ) -> bool {
-    let (serial, device, policy) = (directory.revision(), Arc::default(), Policy::multi(9));
+    let serial = directory.revision();
+    let device = Arc::default();
+    let policy = Policy::multi(9);
     let register = Register {
         serial,
         user,
@@ -282,17 +286,16 @@ fn the_remains_of_a_removed_app_are_found_among_those_of_others() {
 #[test]
 fn a_newcomer_of_one_device_meets_no_connection_of_the_others() {
     let mut directory = with_sessions();
-    let (multi, oldest) = (
-        Policy::Multi {
-            max: 2,
-            per: crate::Per::Device,
-        },
-        Policy::OldestWins {
-            per: crate::Per::Device,
-        },
-    );
+    let multi = Policy::Multi {
+        max: 2,
+        per: crate::Per::Device,
+    };
+    let oldest = Policy::OldestWins {
+        per: crate::Per::Device,
+    };
     let register = |serial: u64, device: u64| {
-        let (user, device) = ("alice".into(), device.to_string().into());
+        let user = "alice".into();
+        let device = device.to_string().into();
         let policy = if serial.is_multiple_of(2) {
             multi
         } else {
@@ -342,7 +345,7 @@ fn a_newcomer_of_one_device_meets_no_connection_of_the_others() {
         .get(crate::users::hash_of("alice"), "alice", &directory.pages)
         .unwrap();
     let near = |device, claims_only| {
-        held.near(device, claims_only)
+        held.rival_candidates(device, claims_only)
             .iter()
             .map(|id| id.serial)
             .collect::<Vec<_>>()

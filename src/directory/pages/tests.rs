@@ -23,9 +23,9 @@ fn serials(pages: &Pages, epoch: Epoch, after: Option<Serial>) -> Vec<Serial> {
 }
 
 fn remove(pages: &mut Pages, id: ConnectionId) -> Option<Connection> {
-    let place = pages.place(id)?;
-    let connection = pages.at(place).to_connection();
-    pages.remove(place);
+    let location = pages.location(id)?;
+    let connection = pages.at(location).to_connection();
+    pages.remove(location);
     Some(connection)
 }
 
@@ -48,8 +48,11 @@ fn serials_at_the_edges_of_pages_and_of_the_number_range_are_found_in_order() {
     for serial in edges.into_iter().rev() {
         for epoch in epochs {
             let id = ConnectionId { epoch, serial };
-            let place = pages.put(id, &connection(serial));
-            assert_eq!((pages.place(id), pages.id_at(place)), (Some(place), id));
+            let location = pages.put(id, &connection(serial));
+            assert_eq!(
+                (pages.location(id), pages.id_at(location)),
+                (Some(location), id)
+            );
         }
         pages.check().unwrap();
     }
@@ -79,7 +82,8 @@ fn a_frozen_copy_does_not_change_and_numbers_are_used_again() {
     for id in ids(1) {
         pages.put(id, &connection(id.serial));
     }
-    let (frozen, table) = (pages.clone(), pages.table.len());
+    let frozen = pages.clone();
+    let table = pages.table.len();
     for id in ids(1) {
         remove(&mut pages, id);
     }
@@ -128,7 +132,8 @@ fn a_page_of_the_longest_records_is_read_as_it_was_written() {
 #[test]
 fn pages_hold_what_an_ordered_map_holds() {
     let mut rng = fastrand::Rng::with_seed(7);
-    let (mut pages, mut model) = (Pages::default(), BTreeMap::new());
+    let mut pages = Pages::default();
+    let mut model = BTreeMap::new();
     for step in 0..20_000_u64 {
         let id = ConnectionId {
             epoch: rng.u64(1..4),

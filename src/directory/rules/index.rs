@@ -42,12 +42,11 @@ impl AppRules {
     ) -> Vec<(Pattern, Arc<MessageRule>)> {
         let mut patterns = Vec::new();
         for rule in &self.rules {
-            patterns.extend(
-                of_rule(rule)
-                    .iter()
-                    .map(|text| (Pattern::new(text), Arc::clone(rule))),
-            );
+            for text in of_rule(rule) {
+                patterns.push((Pattern::new(text), Arc::clone(rule)));
+            }
         }
+
         patterns.sort_by_cached_key(|(pattern, _)| pattern.generality());
         patterns
     }
@@ -107,6 +106,7 @@ impl MessageRules {
         if self.count == 0 {
             return None;
         }
+
         let (app, name) = scope::split(stored);
         let parsed = self.by_app.get(app.unwrap_or_default())?;
         let patterns = match kind {
@@ -114,6 +114,7 @@ impl MessageRules {
             StreamKind::Topic if scope::is_internal_topic(stored) => return None,
             StreamKind::Topic => &parsed.topics,
         };
+
         let (_, rule) = patterns.iter().find(|(pattern, _)| pattern.fits(name))?;
         Some((parsed.source.generation, rule))
     }
@@ -145,10 +146,8 @@ impl MessageRules {
         let former = match change {
             RuleChange::Put(source) => {
                 self.count += source.rules.len();
-                let (users, topics) = (
-                    source.patterns(|rule| &rule.users),
-                    source.patterns(|rule| &rule.topics),
-                );
+                let users = source.patterns(|rule| &rule.users);
+                let topics = source.patterns(|rule| &rule.topics);
                 self.by_app.insert(
                     Arc::clone(&source.app),
                     Arc::new(ParsedRules {
@@ -164,6 +163,7 @@ impl MessageRules {
                 None
             }
         };
+
         self.count -= former.map_or(0, |former| former.source.rules.len());
     }
 
@@ -173,6 +173,7 @@ impl MessageRules {
             Some(parsed) => RuleChange::Put(Arc::clone(&parsed.source)),
             None => RuleChange::Removed(Arc::clone(app)),
         });
+
         let store = self.store.filter(|_| self.store != former.store);
         store
             .map(RuleChange::Store)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::FORM_9;
+use super::command::FORMAT_9;
 use super::keys::are_patterns;
 use super::limits::{
     RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT, RULES_MAX, RULES_OF_ALL_APPS_MAX, is_name,
@@ -37,13 +37,8 @@ pub struct MessageRule {
 impl MessageRule {
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
-        self.name.len()
-            + self
-                .users
-                .iter()
-                .chain(&self.topics)
-                .map(|pattern| pattern.len())
-                .sum::<usize>()
+        let patterns = self.users.iter().chain(&self.topics);
+        self.name.len() + patterns.map(|pattern| pattern.len()).sum::<usize>()
     }
 
     fn is_within_limits(&self) -> bool {
@@ -52,6 +47,7 @@ impl MessageRule {
             age_s,
             bytes,
         } = &self.retention;
+
         scope::is_valid(&self.name, is_name)
             && are_patterns(&self.topics)
             && are_patterns(&self.users)
@@ -143,6 +139,7 @@ impl Directory {
         if !self.has_app_of(&rule.name) {
             return Err(RuleRefused::NoApp);
         }
+
         let app = scope::app_of(&rule.name);
         let mut of_app = match self.rules.of_app(app) {
             Some(_) if rule.is_preset => return Ok(false),
@@ -153,6 +150,7 @@ impl Directory {
                 rules: Vec::new(),
             },
         };
+
         match of_app.place_of(&rule.name) {
             Ok(place) if of_app.rules[place] == *rule => return Ok(false),
             Ok(place) => of_app.rules[place] = Arc::clone(rule),
@@ -164,6 +162,7 @@ impl Directory {
             }
             Err(place) => of_app.rules.insert(place, Arc::clone(rule)),
         }
+
         let rules = Arc::make_mut(&mut self.rules);
         rules.change(RuleChange::Put(Arc::new(of_app)));
         rules.change(RuleChange::Store(
@@ -179,6 +178,7 @@ impl Directory {
         let Ok(place) = of_app.place_of(name) else {
             return false;
         };
+
         of_app.rules.remove(place);
         Arc::make_mut(&mut self.rules).change(RuleChange::Put(Arc::new(of_app)));
         true
@@ -228,16 +228,20 @@ impl Directory {
                 "the message rules of an app are invalid: {of_app:?}"
             ));
         }
+
         let count: usize = self.rules.apps().map(|of_app| of_app.rules.len()).sum();
-        match self.rules.store() {
-            _ if count != self.rules.count() => Err(format!(
+        if count != self.rules.count() {
+            return Err(format!(
                 "{count} rules are counted as {}",
                 self.rules.count()
-            )),
+            ));
+        }
+
+        match self.rules.store() {
             None if self.rules.apps().next().is_some() => {
                 Err(String::from("there are message rules, and no store"))
             }
-            Some(_) if self.form() < FORM_9 => {
+            Some(_) if self.format() < FORMAT_9 => {
                 Err(String::from("the state has a store, and its form does not"))
             }
             _ => Ok(()),

@@ -3,18 +3,16 @@
 use super::*;
 use crate::limits::KEY_PATTERNS_MAX;
 use crate::scope::{GOIM_CLIENTS_TOPIC, Membership, scoped};
-use crate::{App, AppCommand, Command, Entry, FORM_3, Outcome, StreamKind};
+use crate::{App, AppCommand, Command, Entry, FORMAT_3, Outcome, StreamKind};
 
 const STORE: StoreChoice = StoreChoice::new(2, false);
 
 fn rule(name: &str, pattern: &str, count: u32) -> MessageRule {
-    let (patterns, retention) = (
-        vec![pattern.into()],
-        Retention {
-            count,
-            ..Retention::DEFAULT
-        },
-    );
+    let patterns = vec![pattern.into()];
+    let retention = Retention {
+        count,
+        ..Retention::DEFAULT
+    };
     MessageRule {
         name: name.into(),
         topics: patterns.clone(),
@@ -97,9 +95,9 @@ fn the_most_specific_pattern_wins_whatever_the_order_of_the_commands() {
         .collect();
     for rules in [rules.clone(), rules.into_iter().rev().collect()] {
         let mut directory = Directory::new();
-        rules
-            .into_iter()
-            .for_each(|rule| assert_eq!(put(&mut directory, rule), Ok(true)));
+        for rule in rules {
+            assert_eq!(put(&mut directory, rule), Ok(true));
+        }
         for (name, count) in [
             ("x", 1),
             ("Room:7", 1),
@@ -127,9 +125,9 @@ fn the_most_specific_pattern_wins_whatever_the_order_of_the_commands() {
 #[test]
 fn a_rule_covers_neither_internal_topics_nor_other_apps_nor_the_other_kind() {
     let mut directory = Directory::new();
-    ["shop", "chat"]
-        .into_iter()
-        .for_each(|id| put_app(&mut directory, id));
+    for id in ["shop", "chat"] {
+        put_app(&mut directory, id);
+    }
     put(
         &mut directory,
         MessageRule {
@@ -169,7 +167,8 @@ fn a_rule_covers_neither_internal_topics_nor_other_apps_nor_the_other_kind() {
 
 #[test]
 fn keys_of_streams_outlast_rules_and_restores_but_not_their_app() {
-    let (mut directory, name) = (Directory::new(), scoped("shop", "all"));
+    let mut directory = Directory::new();
+    let name = scoped("shop", "all");
     let key = |directory: &Directory| key(directory, StreamKind::Inbox, &scoped("shop", "ann"));
     assert_eq!(
         put(&mut directory, rule(&name, "*", 1)),
@@ -200,10 +199,9 @@ fn keys_of_streams_outlast_rules_and_restores_but_not_their_app() {
         before.changes_since(&replica),
         directory.message_rules().changes_since(&before),
     ];
-    changes
-        .into_iter()
-        .flatten()
-        .for_each(|change| replica.change(change));
+    for change in changes.into_iter().flatten() {
+        replica.change(change);
+    }
     assert_eq!(
         (
             key(&reread(&directory)),
@@ -218,7 +216,8 @@ fn keys_of_streams_outlast_rules_and_restores_but_not_their_app() {
 
 #[test]
 fn a_rule_outside_its_limits_is_refused() {
-    let (mut directory, valid) = (Directory::new(), || rule("a", "*", 1));
+    let mut directory = Directory::new();
+    let valid = || rule("a", "*", 1);
     let retaining = |count, age_s, bytes| MessageRule {
         retention: Retention {
             count,
@@ -227,11 +226,9 @@ fn a_rule_outside_its_limits_is_refused() {
         },
         ..valid()
     };
-    let (count, age_s, bytes) = (
-        *RETAINED_COUNT.end(),
-        *RETAINED_AGE_S.end(),
-        *RETAINED_BYTES.end(),
-    );
+    let count = *RETAINED_COUNT.end();
+    let age_s = *RETAINED_AGE_S.end();
+    let bytes = *RETAINED_BYTES.end();
     for invalid in [
         rule("", "*", 1),
         rule("a", "", 1),
@@ -297,14 +294,17 @@ fn the_number_of_rules_is_limited_in_each_app_and_in_all() {
 fn the_first_rule_raises_the_format_and_is_no_first_app() {
     let mut directory = Directory::new();
     assert_eq!(
-        (reread(&directory).form(), directory.message_rules().store()),
-        (FORM_3, None)
+        (
+            reread(&directory).format(),
+            directory.message_rules().store()
+        ),
+        (FORMAT_3, None)
     );
     put(&mut directory, rule("a", "*", 1)).unwrap();
     let mut directory = reread(&directory);
     assert_eq!(
-        (directory.form(), directory.has_had_apps()),
-        (FORM_9, false)
+        (directory.format(), directory.has_had_apps()),
+        (FORMAT_9, false)
     );
     put_app(&mut directory, "shop");
     apply(

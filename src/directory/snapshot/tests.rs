@@ -20,13 +20,12 @@ fn keys_and_audit_records_survive_in_their_format_and_are_damage_in_an_older_one
         }));
     };
     let record_audit = |state: &mut Directory| {
-        let (key, from, process, action) = (
-            None,
-            "127.0.0.1".into(),
-            "node 1".into(),
-            "key.create".into(),
-        );
-        let (target, request_id) = ("shop".into(), "r-1".into());
+        let key = None;
+        let from = "127.0.0.1".into();
+        let process = "node 1".into();
+        let action = "key.create".into();
+        let target = "shop".into();
+        let request_id = "r-1".into();
         let record = AuditRecord {
             at_ms: 5,
             key,
@@ -43,11 +42,13 @@ fn keys_and_audit_records_survive_in_their_format_and_are_damage_in_an_older_one
     let fills: [&dyn Fn(&mut Directory); 3] = [&put_key, &record_audit, &put_first];
     let read = |form: u8, fills: &[&dyn Fn(&mut Directory)]| {
         let mut state = Directory {
-            newest_form: form,
+            newest_format: form,
             ..Directory::new()
         };
         state.advance(1);
-        fills.iter().for_each(|fill| fill(&mut state));
+        for fill in fills {
+            fill(&mut state);
+        }
         let mut bytes = Vec::new();
         state.write_to(&mut bytes).unwrap();
         let read = Directory::read_from(&mut bytes.as_slice()).ok()?;
@@ -61,9 +62,9 @@ fn keys_and_audit_records_survive_in_their_format_and_are_damage_in_an_older_one
             read.was_first_key(&hash),
         ))
     };
-    assert_eq!(read(FORM_5, &fills), Some((true, 1, true)));
+    assert_eq!(read(FORMAT_5, &fills), Some((true, 1, true)));
     for fill in fills {
-        assert!(read(FORM_4, &[fill]).is_none() && read(FORM_5, &[fill]).is_some());
+        assert!(read(FORMAT_4, &[fill]).is_none() && read(FORMAT_5, &[fill]).is_some());
     }
 }
 
@@ -100,7 +101,7 @@ fn texts_beyond_their_limits_are_damage() {
                 claims: false,
             },
         );
-        state.add(
+        state.add_connection(
             ConnectionId {
                 epoch: 1,
                 serial: 1,
@@ -114,7 +115,8 @@ fn texts_beyond_their_limits_are_damage() {
             .map(|read| read.digest() == state.digest())
             .ok()
     };
-    let (name, text) = (NAME_BYTES_MAX, TEXT_BYTES_MAX);
+    let name = NAME_BYTES_MAX;
+    let text = TEXT_BYTES_MAX;
     assert_eq!(read(name, name, text, text), Some(true));
     assert_eq!(read(name + 1, name, text, text), None);
     assert_eq!(read(name, name + 1, text, text), None);

@@ -27,15 +27,15 @@ impl IndexWithModel {
             meta_version: 1,
             claim: None,
         };
-        let place = self.pages.put(id, &connection);
-        self.users.insert(hash, place, &self.pages);
+        let location = self.pages.put(id, &connection);
+        self.users.insert(hash, location, &self.pages);
         assert!(self.model.entry(user.to_owned()).or_default().insert(id));
     }
 
     fn take(&mut self, hash: u64, user: &str, id: ConnectionId) {
-        let place = self.pages.place(id).unwrap();
-        self.users.remove(hash, place, &self.pages);
-        self.pages.remove(place);
+        let location = self.pages.location(id).unwrap();
+        self.users.remove(hash, location, &self.pages);
+        self.pages.remove(location);
         let held = self.model.get_mut(user).unwrap();
         assert!(held.remove(&id));
         if held.is_empty() {
@@ -53,9 +53,10 @@ impl IndexWithModel {
             };
             let held = held.unwrap();
             let mut runs = BTreeMap::new();
-            ids.iter()
-                .for_each(|id| *runs.entry(id.epoch).or_insert(0) += 1);
-            assert!(held.runs().eq(runs.clone()), "{user}");
+            for id in ids {
+                *runs.entry(id.epoch).or_insert(0) += 1;
+            }
+            assert!(held.counts_by_session().eq(runs.clone()), "{user}");
             for epoch in runs.into_keys() {
                 let serials: Vec<_> = ids
                     .iter()
@@ -69,13 +70,13 @@ impl IndexWithModel {
                 );
             }
             assert!(
-                held.places(&self.pages)
+                held.locations(&self.pages)
                     .map(|(id, _)| id)
                     .eq(ids.iter().copied()),
                 "{user}"
             );
-            for (id, place) in held.places(&self.pages) {
-                assert_eq!(self.pages.place(id), Some(place));
+            for (id, location) in held.locations(&self.pages) {
+                assert_eq!(self.pages.location(id), Some(location));
                 assert!(held.contains(id));
                 assert!(!held.contains(ConnectionId {
                     serial: id.serial + 1_000_000,
@@ -90,7 +91,8 @@ impl IndexWithModel {
     fn run(&mut self, seed: u64, hash: impl Fn(&str) -> u64, check: bool) {
         let users = ["a", "b", "c", "d"];
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut serial, mut most) = (0, 0);
+        let mut serial = 0;
+        let mut most = 0;
         for step in 0..4000 {
             let grows = step / 200 % 2 == 0;
             let user = users[rng.usize(..users.len())];
@@ -177,7 +179,9 @@ fn slots_are_in_order_of_the_hashes_and_found_wherever_they_are() {
                 let mut slots: Vec<Slot> = (0..count)
                     .map(|_| Slot(from.saturating_add(rng.u64(..spread))))
                     .collect();
-                slots.iter().for_each(|slot| insert_slot(&mut shard, *slot));
+                for slot in &slots {
+                    insert_slot(&mut shard, *slot);
+                }
                 slots.sort_unstable();
                 assert_eq!(shard, slots);
                 for slot in [Slot(0), Slot(u64::MAX), Slot(1 << 63)]
