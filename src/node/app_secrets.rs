@@ -7,7 +7,7 @@ use switchboard_directory::{App, AppChange, Apps, Revision, Secret};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
-use crate::log::adoption::Adoption;
+use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
@@ -18,8 +18,14 @@ const PURPOSE: &str = "app secrets";
 pub(crate) struct AppSecrets {
     cluster: Option<Arc<ClusterSecrets>>,
     state: Arc<ReplicatedDirectory>,
-    /// Apps as stored, and the same apps with plain secrets.
-    cache: Lock<(Apps, Apps)>,
+    cache: Lock<AppCache>,
+}
+
+/// Apps as stored, and the same apps with plain secrets.
+#[derive(Debug, Default)]
+struct AppCache {
+    stored: Apps,
+    plain: Apps,
 }
 
 impl AppSecrets {
@@ -37,7 +43,7 @@ impl AppSecrets {
     /// Current apps with plain secrets, and their revision. A secret that no cluster secret
     /// decrypts stays encrypted, and signs nothing.
     pub(crate) fn plain_apps(&self) -> (Apps, Revision) {
-        let (stored, plain) = &mut *self.cache.lock();
+        let AppCache { stored, plain } = &mut *self.cache.lock();
         let (apps, revision) = {
             let directory = self.state.read();
             (directory.apps().clone(), directory.revision())
@@ -45,9 +51,11 @@ impl AppSecrets {
         let Some(cluster) = &self.cluster else {
             return (apps, revision);
         };
+
         let open = |text: &str| cluster.open(PURPOSE, text).map(|opened| opened.text);
         let changes = apps.changes_since(stored);
         *stored = apps;
+
         for mut change in changes {
             if let AppChange::Put(app) = &mut change {
                 *app = with_secrets(app, open, |url| Some(self.state.urls().plain(url)));
@@ -66,15 +74,17 @@ impl AppSecrets {
     }
 
     /// App to store in place of this one: encrypted with the cluster secret that is in use.
-    pub(crate) async fn sealed(&self, app: &App, adoption: &Adoption) -> Arc<App> {
+    pub(crate) async fn sealed(&self, app: &App, format_upgrade: &FormatUpgrade) -> Arc<App> {
         let urls = self.state.urls();
         // The format also keeps the events of the webhooks, from the first one on.
-        let seals_urls = !app.webhooks.is_empty() && adoption.form_8().await;
+        let seals_urls = !app.webhooks.is_empty() && format_upgrade.ensure_format_8().await;
+
         let seal = |text: &str| {
             let cluster = self.cluster.as_ref()?;
             if !is_sealed(text) {
                 return Some(cluster.seal(PURPOSE, text));
             }
+
             let outdated = cluster
                 .open(PURPOSE, text)
                 .filter(|opened| !opened.is_current)?;
@@ -96,12 +106,9 @@ fn with_secrets(
             webhook.url = url;
         }
     }
-    for secret in app
-        .previous_secret
-        .iter_mut()
-        .map(|(secret, _)| secret)
-        .chain([&mut app.secret])
-    {
+
+    let previous = app.previous_secret.iter_mut().map(|(secret, _)| secret);
+    for secret in previous.chain([&mut app.secret]) {
         if let Some(text) = replace(secret.reveal()) {
             *secret = Secret::new(text);
         }

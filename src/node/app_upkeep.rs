@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use switchboard_api::pusher::signature::check_secret;
-use switchboard_directory::{App, AppCommand, Apps, Command, FORM_6, Outcome};
+use switchboard_directory::{App, AppCommand, AppRefused, Apps, Command, FORMAT_6, Outcome};
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
+use switchboard_wire::peer::Failure;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::app_secrets::AppSecrets;
 use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
-use crate::log::adoption::Adoption;
+use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Interval of the comparison with the settings.
@@ -30,8 +31,29 @@ const SEAL_EVERY: Duration = Duration::from_secs(1);
 /// Maximum commands in flight: the lowest limit of waiting proposals.
 const AT_ONCE_MAX: usize = 64;
 
-/// Time after which a leader reports that its apps are not stored, and the interval of the reports.
-const REPORTS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// Time after which a leader reports that its apps are not stored.
+const FIRST_REPORT: Duration = Duration::from_secs(5);
+
+/// Interval of these reports.
+const REPORT_EVERY: Duration = Duration::from_secs(60);
+
+/// Reason why the leader has not stored an app.
+#[derive(Debug, thiserror::Error)]
+enum UpkeepError {
+    #[error("another node has read another file later; restart this node with that file")]
+    Superseded,
+    #[error(
+        "the directory nodes {0:?} run an earlier release, or were not reached since this node \
+         began to lead; upgrade them, start them, or remove them"
+    )]
+    EarlierRelease(Vec<u64>),
+    #[error("the key of the app {app} belongs to the app {owner}; give one of them a new key")]
+    KeyConflict { app: Arc<str>, owner: Arc<str> },
+    #[error(transparent)]
+    Refused(#[from] AppRefused),
+    #[error(transparent)]
+    Proposal(#[from] Failure),
+}
 
 /// Apps in the settings of a node.
 #[derive(Debug, Clone, Default)]
@@ -69,6 +91,7 @@ impl ConfiguredApps {
         let Self::Fixed { read_ms, .. } = self else {
             return false;
         };
+
         current
             .iter()
             .any(|app| app.is_fixed && (read_ms + 1..=now_ms).contains(&app.created_ms))
@@ -96,10 +119,15 @@ fn fixed_commands(wanted: &Apps, current: &Apps) -> Vec<AppCommand> {
         .iter()
         .filter(|app| app.is_fixed && wanted.get(&app.id).is_none())
         .collect();
-    if changed.is_empty() && !removed.is_empty() {
+
+    if changed.is_empty()
+        && !removed.is_empty()
+        && let Some(remaining) = wanted.iter().next()
+    {
         // A remaining app carries the time of the file.
-        changed.extend(wanted.iter().next());
+        changed.push(remaining);
     }
+
     // Removals come first, because they free keys.
     let removals = removed
         .into_iter()
@@ -116,7 +144,7 @@ pub(super) struct AppUpkeep {
     pub(super) leases: Leases,
     pub(super) gateway_versions: Arc<GatewayVersions>,
     pub(super) secrets: Arc<AppSecrets>,
-    pub(super) adoption: Adoption,
+    pub(super) format_upgrade: FormatUpgrade,
     pub(super) configured: ConfiguredApps,
     /// Whether this node has seen its configured apps in the directory.
     pub(super) is_stored: watch::Sender<bool>,
@@ -125,9 +153,11 @@ pub(super) struct AppUpkeep {
 impl AppUpkeep {
     /// Does what is due, until the task is dropped.
     pub(super) async fn run(mut self) {
-        let (mut report_due, mut seal_due) = (Instant::now() + REPORTS.0, Instant::now());
-        let unreadable = LogThrottle::every(REPORTS.1);
+        let mut report_due = Instant::now() + FIRST_REPORT;
+        let mut seal_due = Instant::now();
+        let unreadable = LogThrottle::every(REPORT_EVERY);
         let mut ticks = self.leases.ticks(TICK);
+
         loop {
             // Every node has to notice soon that the leader has stored the apps.
             let is_stored = *self.is_stored.borrow();
@@ -136,15 +166,17 @@ impl AppUpkeep {
             } else {
                 clock::tick(TICK).await;
             }
+
             let leads = self.leases.table().leadership.is_some();
             match self.store_configured(leads).await {
-                Ok(()) => report_due = Instant::now() + REPORTS.0,
+                Ok(()) => report_due = Instant::now() + FIRST_REPORT,
                 Err(why) if report_due <= Instant::now() => {
-                    report_due = Instant::now() + REPORTS.1;
+                    report_due = Instant::now() + REPORT_EVERY;
                     tracing::warn!("the apps of --apps-file are not in effect: {why}");
                 }
                 Err(_) => {}
             }
+
             if leads && seal_due <= Instant::now() {
                 self.report_unreadable(&unreadable);
                 self.seal().await;
@@ -153,7 +185,7 @@ impl AppUpkeep {
         }
     }
 
-    async fn store_configured(&mut self, leads: bool) -> Result<(), String> {
+    async fn store_configured(&mut self, leads: bool) -> Result<(), UpkeepError> {
         let (current, _) = self.secrets.plain_apps();
         let commands = self.configured.commands(&current);
         if commands.is_empty() {
@@ -161,35 +193,36 @@ impl AppUpkeep {
             if matches!(self.configured, ConfiguredApps::Initial(_)) {
                 self.configured = ConfiguredApps::None;
             }
-        }
-        if commands.is_empty() || !leads {
             return Ok(());
         }
+
+        if !leads {
+            return Ok(());
+        }
+
         if self.configured.is_superseded(&current, clock::wall_ms()) {
-            return Err(String::from(
-                "another node has read another file later; restart this node with that file",
-            ));
+            return Err(UpkeepError::Superseded);
         }
-        let form = self.state.read().form();
-        let cannot_read = if form < FORM_6 {
-            self.raft.cannot_read(FORM_6)
-        } else {
-            Vec::new()
-        };
-        if !cannot_read.is_empty() {
-            return Err(format!(
-                "the directory nodes {cannot_read:?} run an earlier release, or were not reached since this node began \
-                 to lead; upgrade them, start them, or remove them"
-            ));
+
+        if self.state.read().format() < FORMAT_6 {
+            let cannot_read = self.raft.cannot_read(FORMAT_6);
+            if !cannot_read.is_empty() {
+                return Err(UpkeepError::EarlierRelease(cannot_read));
+            }
         }
+
         // A command that the log would refuse at every turn is not proposed.
         let conflict = commands
             .iter()
             .find_map(|command| key_conflict(command, &current));
-        let waits = |command: &AppCommand| matches!(command, AppCommand::Put(app) if self.state.read().has_remains_of(&app.id));
+        let waits = |command: &AppCommand| match command {
+            AppCommand::Put(app) => self.state.read().has_remains_of(&app.id),
+            _ => false,
+        };
         let possible = commands
             .into_iter()
             .filter(|command| key_conflict(command, &current).is_none() && !waits(command));
+
         self.propose_all(&possible.collect::<Vec<_>>()).await?;
         conflict.map_or(Ok(()), Err)
     }
@@ -197,10 +230,8 @@ impl AppUpkeep {
     /// Warns about an app whose secret no cluster secret decrypts.
     fn report_unreadable(&self, throttle: &LogThrottle) {
         let (apps, _) = self.secrets.plain_apps();
-        if let Some(why) = apps
-            .iter()
-            .find_map(|app| check_secret(app).err())
-            .filter(|_| throttle.is_due())
+        if let Some(why) = apps.iter().find_map(|app| check_secret(app).err())
+            && throttle.is_due()
         {
             tracing::warn!("{why}");
         }
@@ -211,44 +242,48 @@ impl AppUpkeep {
         let stored = self.state.read().apps().clone();
         let mut commands = Vec::new();
         for app in stored.iter() {
-            let sealed = self.secrets.sealed(app, &self.adoption).await;
-            commands.extend((sealed != *app).then_some(AppCommand::Put(sealed)));
+            let sealed = self.secrets.sealed(app, &self.format_upgrade).await;
+            if sealed != *app {
+                commands.push(AppCommand::Put(sealed));
+            }
         }
+
         if let Err(why) = self.propose_all(&commands).await {
             tracing::debug!(
-                why,
+                why = why.to_string(),
                 "the secret of an app could not be encrypted; it is tried again"
             );
         }
     }
 
-    async fn propose_all(&self, commands: &[AppCommand]) -> Result<(), String> {
+    async fn propose_all(&self, commands: &[AppCommand]) -> Result<(), UpkeepError> {
         for chunk in commands.chunks(AT_ONCE_MAX) {
-            join_all(chunk.iter().map(|command| self.propose(command)))
-                .await
-                .into_iter()
-                .collect::<Result<(), _>>()?;
+            let results = join_all(chunk.iter().map(|command| self.propose(command))).await;
+            for result in results {
+                result?;
+            }
         }
         Ok(())
     }
 
-    async fn propose(&self, command: &AppCommand) -> Result<(), String> {
+    async fn propose(&self, command: &AppCommand) -> Result<(), UpkeepError> {
         let sealed = match command {
-            AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app, &self.adoption).await),
+            AppCommand::Put(app) => {
+                AppCommand::Put(self.secrets.sealed(app, &self.format_upgrade).await)
+            }
             other => other.clone(),
         };
-        match (
-            self.gateway_versions
-                .propose(Command::App(sealed))
-                .await
-                .map_err(|error| error.to_string())?,
-            command,
-        ) {
-            ((_, Outcome::App(Err(why))), _) => return Err(why.to_string()),
-            ((revision, _), AppCommand::Put(app)) => {
+
+        let (revision, outcome) = self.gateway_versions.propose(Command::App(sealed)).await?;
+        if let Outcome::App(Err(refused)) = outcome {
+            return Err(refused.into());
+        }
+
+        match command {
+            AppCommand::Put(app) => {
                 tracing::info!(app = %app.id, revision, "an app is stored")
             }
-            ((revision, _), AppCommand::Remove(app)) => {
+            AppCommand::Remove(app) => {
                 tracing::info!(%app, revision, "a fixed app is removed: --apps-file does not have it");
             }
             _ => {}
@@ -257,16 +292,17 @@ impl AppUpkeep {
     }
 }
 
-/// Sentence about the other app that has the key of the app in a command, if any.
-fn key_conflict(command: &AppCommand, current: &Apps) -> Option<String> {
+/// Conflict with another app that has the key of the app in a command, if any.
+fn key_conflict(command: &AppCommand, current: &Apps) -> Option<UpkeepError> {
     let AppCommand::Put(app) = command else {
         return None;
     };
+
     let other = current
         .with_key(&app.key)
         .filter(|other| other.id != app.id)?;
-    Some(format!(
-        "the key of the app {} belongs to the app {}; give one of them a new key",
-        app.id, other.id
-    ))
+    Some(UpkeepError::KeyConflict {
+        app: Arc::clone(&app.id),
+        owner: Arc::clone(&other.id),
+    })
 }

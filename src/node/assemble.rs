@@ -44,7 +44,7 @@ use crate::links::connector::Connector;
 use crate::links::relay::{self, Relay};
 use crate::links::watch::Watches;
 use crate::links::{PeerListener, ProcessApi};
-use crate::log::adoption::Adoption;
+use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::hash::StateHasher;
 use crate::log::proposals::{self, Proposals, QueuedProposal};
 use crate::log::replicated::ReplicatedDirectory;
@@ -107,15 +107,15 @@ impl Components {
             &process,
             UrlCipher(settings.secrets.clone()),
         ));
-        let of_raft = settings.raft(api, peer);
-        let told = of_raft.advertise.clone();
-        let nodes = of_raft
+
+        let raft_settings = settings.raft(api, peer);
+        let advertised = raft_settings.advertise.clone();
+        let nodes = raft_settings
             .founders
             .values()
             .map(|founder| founder.peer.clone())
             .collect();
-        let machine = Arc::clone(&state);
-        // Raft spawns its tasks on the runtime that starts it, hence `threads` below.
+
         let name = format!("node {}", settings.id);
         let others = client::Settings {
             cluster: settings.cluster.clone(),
@@ -123,23 +123,26 @@ impl Components {
             nodes,
         };
         let others = client::Directory::with_tls(others, settings.tls.clone());
+
+        let machine = Arc::clone(&state);
         let connector = Connector(others.routes().clone());
-        let start = async move { Raft::start(of_raft, machine, Arc::new(connector)).await };
+        let start = async move { Raft::start(raft_settings, machine, Arc::new(connector)).await };
         offline::prepare_start(&settings.data_dir, settings.id, &process)?;
+        // Raft spawns its tasks on the runtime that starts it.
         let raft = threads.spawn(start).await.map_err(io::Error::other)?;
         offline::note_messages(&settings.data_dir, raft.as_ref().err());
         let raft = raft?;
-        let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
+
         let identity = Identity {
-            cluster,
+            cluster: settings.cluster.clone(),
             name,
             nonce: random::nonce().into(),
-            tls,
+            tls: settings.tls.clone(),
         };
-        let ((proposals, proposals_queue), (leases, renewals)) = (
-            Proposals::new(raft.clone(), settings.proposals_max),
-            Leases::new(),
-        );
+
+        let (proposals, proposals_queue) = Proposals::new(raft.clone(), settings.proposals_max);
+        let (leases, renewals) = Leases::new();
+
         let view = Arc::new(NodeView::new(raft.clone(), Arc::clone(&state)));
         settings.api.destinations =
             destinations::outside_cluster(&settings.api.destinations, [api, peer], &raft, &view);
@@ -150,7 +153,8 @@ impl Components {
             Arc::clone(&view) as _,
             others.clone(),
         ));
-        let readiness = Readiness::new(raft.clone(), view, told.peer);
+        let readiness = Readiness::new(raft.clone(), view, advertised.peer);
+
         let parts = Self {
             embedded_store,
             app_secrets: Arc::new(AppSecrets::new(
@@ -176,13 +180,11 @@ impl Components {
             readiness,
             has_apps: watch::Sender::default(),
         };
-        Ok((
-            parts,
-            QueueReceivers {
-                proposals: proposals_queue,
-                renewals,
-            },
-        ))
+        let queues = QueueReceivers {
+            proposals: proposals_queue,
+            renewals,
+        };
+        Ok((parts, queues))
     }
 
     fn expiry(&self) -> Expiry {
@@ -204,19 +206,23 @@ impl Components {
         peer: Listener,
         stop: &CancellationToken,
     ) -> JoinSet<()> {
-        let (raft, state) = (|| self.raft.clone(), || Arc::clone(&self.state));
+        let raft = || self.raft.clone();
+        let state = || Arc::clone(&self.state);
         let process = || Arc::clone(&self.process);
+
         let requests = self.requests();
         let (suspects, suspected) = Suspects::new();
         let others = self.others.clone();
         let view = Arc::clone(&self.readiness.view);
         let expiry = self.expiry();
+
         let hashes = Arc::new(StateHasher::new(state()));
         let feeds = self.feeds(&view);
         let webhooks = self.webhooks(Arc::clone(&feeds));
         let sealing = self
             .webhook_secrets()
-            .keep_sealed(self.adoption(), self.leases.clone());
+            .keep_sealed(self.format_upgrade(), self.leases.clone());
+
         let backend = Arc::new(self.backend(
             requests.clone(),
             Arc::clone(&view),
@@ -227,6 +233,7 @@ impl Components {
         let backups = self.scheduled_backups(&backend.backups);
         let (router, _) = api::routers(backend, self.settings.api.clone(), &[]);
         let limits = self.settings.api.listener(&self.process);
+
         let listener = PeerListener {
             raft: raft(),
             threads: self.threads.clone(),
@@ -247,7 +254,9 @@ impl Components {
 
         let mut tasks = JoinSet::new();
         tasks.spawn(proposals::run(raft(), state(), queues.proposals, process()));
-        let of_leases = &self.threads;
+
+        // Leases share the thread of the log, so that busy cores delay no renewal.
+        let log_runtime = &self.threads;
         let acknowledge = leases::acknowledge(
             raft(),
             state(),
@@ -255,19 +264,17 @@ impl Components {
             queues.renewals,
             process(),
         );
-        tasks.spawn_on(acknowledge, of_leases);
-        tasks.spawn_on(expiry.clone().run(), of_leases);
-        tasks.spawn_on(expiry.clone().beat(), of_leases);
-        tasks.spawn_on(expiry.clone().release_claims(), of_leases);
-        tasks.spawn_on(
-            CrashDetector::new(
-                expiry.clone(),
-                others.routes().clone(),
-                Arc::clone(&requests.hello),
-            )
-            .run(suspected),
-            of_leases,
+        tasks.spawn_on(acknowledge, log_runtime);
+        tasks.spawn_on(expiry.clone().run(), log_runtime);
+        tasks.spawn_on(expiry.clone().detect_stalls(), log_runtime);
+        tasks.spawn_on(expiry.clone().release_claims(), log_runtime);
+        let crash_detector = CrashDetector::new(
+            expiry.clone(),
+            others.routes().clone(),
+            Arc::clone(&requests.hello),
         );
+        tasks.spawn_on(crash_detector.run(suspected), log_runtime);
+
         tasks.spawn(expiry.clone().drop_members());
         tasks.spawn(app_webhooks.run());
         tasks.spawn(expiry.reclaim());
@@ -278,13 +285,15 @@ impl Components {
         tasks.spawn(backups);
         tasks.spawn(self.app_upkeep().run());
         self.run_store(&requests, &mut tasks);
+
         tasks.spawn(view.keep_confirming());
-        tasks.spawn(self.readiness.clone().keep_asking());
+        tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
-        tasks.spawn(self.gauges().keep());
-        tasks.spawn(hashes.keep(process()));
+        tasks.spawn(self.gauges().run());
+        tasks.spawn(hashes.run(process()));
         tasks.spawn(relay::keep_resolving(others.routes().clone(), state()));
         tasks.spawn(members::keep_learning(raft(), others));
+
         tasks.spawn(listener.serve(peer, stop.clone()));
         tasks.spawn(http::serve(api, router, limits, stop.clone()));
         tasks
@@ -316,10 +325,12 @@ impl Components {
 
     /// Task that makes scheduled backups. Without a schedule it ends at once.
     fn scheduled_backups(&self, backups: &Backups) -> impl Future<Output = ()> + use<> {
-        let (raft, view) = (self.raft.clone(), Arc::clone(&self.readiness.view));
+        let raft = self.raft.clone();
+        let view = Arc::clone(&self.readiness.view);
         let schedule = self.settings.backups.clone();
         let task = schedule
             .map(|schedule| BackupTask::new(schedule, raft, view, backups.clone(), &self.process));
+
         async move {
             if let Some(task) = task {
                 task.run().await;
@@ -329,8 +340,11 @@ impl Components {
 
     /// Task of the leader that removes messages from Redis. With another store it ends at once.
     fn redis_sweeps(&self) -> impl Future<Output = ()> + use<> {
-        let (engine, raft) = (self.settings.message_store.clone(), self.raft.clone());
-        let (view, process) = (Arc::clone(&self.readiness.view), Arc::clone(&self.process));
+        let engine = self.settings.message_store.clone();
+        let raft = self.raft.clone();
+        let view = Arc::clone(&self.readiness.view);
+        let process = Arc::clone(&self.process);
+
         async move {
             if let StoreEngine::Redis(address) = engine {
                 let led_cluster = move || {
@@ -345,10 +359,9 @@ impl Components {
     }
 
     fn release_callbacks(&self) -> ReleaseCallbacks {
-        let (state, hub) = (Arc::clone(&self.state), Arc::clone(&self.hub));
         ReleaseCallbacks::new(
-            state,
-            hub,
+            Arc::clone(&self.state),
+            Arc::clone(&self.hub),
             self.leases.clone(),
             self.to_callers(),
             Arc::clone(&self.process),
@@ -373,7 +386,7 @@ impl Components {
             leases: self.leases.clone(),
             gateway_versions: Arc::clone(&self.gateway_versions),
             secrets: Arc::clone(&self.app_secrets),
-            adoption: self.adoption(),
+            format_upgrade: self.format_upgrade(),
             configured: self.settings.apps.clone(),
             is_stored: self.has_apps.clone(),
         }
@@ -402,8 +415,8 @@ impl Components {
             .decrypting(self.settings.secrets.clone())
     }
 
-    fn adoption(&self) -> Adoption {
-        Adoption {
+    fn format_upgrade(&self) -> FormatUpgrade {
+        FormatUpgrade {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             proposals: self.proposals.clone(),
@@ -427,24 +440,20 @@ impl Components {
     }
 
     fn app_webhooks(&self, backend: Arc<NodeBackend>) -> AppWebhooks {
-        let (poster, dead_after) = (
-            WebhookPoster::new(backend, self.to_callers()),
-            self.settings.webhook_dead_after,
-        );
         AppWebhooks {
-            adoption: self.adoption(),
+            format_upgrade: self.format_upgrade(),
             leases: self.leases.clone(),
-            poster,
-            dead_after,
+            poster: WebhookPoster::new(backend, self.to_callers()),
+            dead_after: self.settings.webhook_dead_after,
         }
     }
 
     fn requests(&self) -> Requests {
-        let (cluster, from) = (self.identity.cluster.clone(), self.identity.name.clone());
-        let (view, store) = (
-            Arc::clone(&self.readiness.view),
-            Arc::new(self.store(&self.readiness.view)),
-        );
+        let cluster = self.identity.cluster.clone();
+        let from = self.identity.name.clone();
+        let view = Arc::clone(&self.readiness.view);
+        let store = Arc::new(self.store(&self.readiness.view));
+
         Requests {
             stores: self.store_chooser(),
             mover: Arc::new(StoreMover::new(
@@ -453,8 +462,8 @@ impl Components {
                 self.proposals.clone(),
                 store,
             )),
-            refusal_turn: Arc::default(),
-            adoption: self.adoption(),
+            refusal_lock: Arc::default(),
+            format_upgrade: self.format_upgrade(),
             raft: self.raft.clone(),
             proposals: self.proposals.clone(),
             leases: self.leases.clone(),
@@ -505,9 +514,10 @@ impl Components {
             ..
         } = &*self.identity;
         let links = Links::new(cluster, name, self.others.routes().clone());
-        let asks = QueryLinks::for_questions(cluster, name, self.others.routes().clone());
+        let queries = QueryLinks::for_questions(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
         let store = Arc::clone(&requests.mover.store);
+
         NodeBackend {
             feeds,
             router: Router::new(
@@ -521,7 +531,7 @@ impl Components {
             view,
             pushes: PushTally::default(),
             readiness: self.readiness.clone(),
-            asks,
+            queries,
             hashes,
             backups: Backups::new(self.raft.clone()),
             topics: Topics::new(Arc::clone(&self.state)),
@@ -571,6 +581,7 @@ fn embedded_store(
             reserve: space.reserve,
         }
     };
+
     Engine::new(EngineSettings {
         dir: settings.data_dir.join(FOLDER),
         former_dir: settings

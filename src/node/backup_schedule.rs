@@ -7,18 +7,21 @@
 mod copy;
 pub(crate) mod folder;
 
+use std::io;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, counter, gauge};
+use switchboard_api::StateError;
 use switchboard_deadline::Deadline;
 use switchboard_push::view::View;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::{clock, random, threads};
 use tokio::runtime::Handle;
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 
 use crate::api::backups::Backups;
@@ -26,11 +29,12 @@ use crate::log::view::NodeView;
 use folder::{BackupName, Folder};
 
 /// Interval of the checks for a cluster and for a majority.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Shortest and longest time after which an unfinished attempt counts as failed. Between the two,
 /// the time is one interval.
-const OVERDUE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+const OVERDUE_MIN: Duration = Duration::from_secs(5);
+const OVERDUE_MAX: Duration = Duration::from_secs(600);
 
 /// Longest wait for a majority. It covers the start of a cluster, which is no failure.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(60);
@@ -70,6 +74,25 @@ pub(crate) struct BackupTask {
     warnings: LogThrottle,
 }
 
+/// Reason why a scheduled backup has failed.
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error("it is not finished after {seconds} s; check whether the disk hangs")]
+    Overdue { seconds: u64 },
+    #[error("no majority confirms the state of this node; see `switchboard status`")]
+    NoMajority,
+    #[error(transparent)]
+    DiskReserve(io::Error),
+    #[error(transparent)]
+    Snapshot(#[from] StateError),
+    #[error(
+        "{0}; --backup-dir needs a parent that exists, free space, and the permission to write"
+    )]
+    Folder(#[source] io::Error),
+    #[error(transparent)]
+    Thread(#[from] JoinError),
+}
+
 /// Result of a successful attempt.
 struct NextBackup {
     /// Newest backup in the directory.
@@ -91,6 +114,7 @@ impl BackupTask {
         let last_success = gauge!("switchboard_backup_last_success_timestamp_seconds", "process" => Arc::clone(process));
         let failures =
             counter!("switchboard_backup_failures_total", "process" => Arc::clone(process));
+
         Self {
             schedule,
             raft,
@@ -104,14 +128,21 @@ impl BackupTask {
 
     /// Makes backups until the task is dropped.
     pub(crate) async fn run(self) {
-        let (folder, every) = (self.folder().await, self.schedule.every);
-        let (mut expired, mut retry) = (None, FIRST_RETRY);
+        let folder = self.folder().await;
+        let every = self.schedule.every;
+        let mut expired = None;
+        let mut retry = FIRST_RETRY;
+
         loop {
-            let pause = match self.watched(self.attempt(&folder, expired)).await {
+            let pause = match self
+                .report_while_overdue(self.attempt(&folder, expired))
+                .await
+            {
                 Ok(NextBackup { after, due_in }) => {
                     // The wait is on the monotonic clock. After it, this backup is old, whatever
                     // the wall clock says by then.
-                    (expired, retry) = (Some(after), FIRST_RETRY);
+                    expired = Some(after);
+                    retry = FIRST_RETRY;
                     due_in
                 }
                 Err(why) => {
@@ -121,7 +152,9 @@ impl BackupTask {
                     pause
                 }
             };
-            sleep(pause + random::jittered((every / 20).min(JITTER_MAX) / 2, 1.0)).await;
+
+            let jitter = random::jittered((every / 20).min(JITTER_MAX) / 2, 1.0);
+            sleep(pause + jitter).await;
         }
     }
 
@@ -136,33 +169,34 @@ impl BackupTask {
                     node: status.id,
                 };
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 
     fn overdue_after(&self) -> Duration {
-        self.schedule.every.clamp(OVERDUE.0, OVERDUE.1)
+        self.schedule.every.clamp(OVERDUE_MIN, OVERDUE_MAX)
     }
 
     /// Waits for an attempt, and reports a failure for each period that it is overdue. The attempt
     /// is never abandoned: each further one would leave another thread in a file system that hangs.
-    async fn watched<T>(&self, attempt: impl Future<Output = T>) -> T {
-        let (mut attempt, began) = (pin!(attempt), Instant::now());
+    async fn report_while_overdue<T>(&self, attempt: impl Future<Output = T>) -> T {
+        let mut attempt = pin!(attempt);
+        let began = Instant::now();
+
         loop {
             match Deadline::after(self.overdue_after())
                 .limit(&mut attempt)
                 .await
             {
                 Ok(done) => return done,
-                Err(_) => self.report(&format!(
-                    "it is not finished after {} s; check whether the disk hangs",
-                    began.elapsed().as_secs()
-                )),
+                Err(_) => self.report(&BackupError::Overdue {
+                    seconds: began.elapsed().as_secs(),
+                }),
             }
         }
     }
 
-    fn report(&self, why: &str) {
+    fn report(&self, why: &BackupError) {
         self.failures.increment(1);
         if self.warnings.is_due() {
             tracing::warn!(dir = ?self.schedule.dir, "a scheduled backup failed: {why}");
@@ -178,11 +212,12 @@ impl BackupTask {
         &self,
         folder: &Folder,
         expired: Option<BackupName>,
-    ) -> Result<NextBackup, String> {
+    ) -> Result<NextBackup, BackupError> {
         let every = self.schedule.every;
-        let found = apart(folder, |folder| folder.prepare()).await?;
+        let found = in_folder(folder, |folder| folder.prepare()).await?;
         let now_ms = clock::wall_ms();
         let newest = folder::newest_first(found.clone(), now_ms).first().copied();
+
         if let Some(newest) = newest.filter(|newest| Some(*newest) != expired)
             && let Some(age) = newest.age(now_ms)
         {
@@ -194,10 +229,12 @@ impl BackupTask {
                 });
             }
         }
+
         self.confirm_majority().await?;
         let began = Instant::now();
         let saved = self.save(folder, found).await?;
         self.note_success(saved);
+
         let after = newest
             .filter(|newest| newest.revision > saved.revision)
             .unwrap_or(saved);
@@ -209,35 +246,37 @@ impl BackupTask {
 
     /// Waits until this node has all acknowledged changes. Copies of an outdated state must not
     /// take the places of older backups, nor count as recent ones.
-    async fn confirm_majority(&self) -> Result<(), String> {
+    async fn confirm_majority(&self) -> Result<(), BackupError> {
         let deadline = Deadline::after((self.overdue_after() / 2).min(MAJORITY_WITHIN));
         while self.view.linearize().await.is_err() {
             if deadline.has_passed() {
-                return Err(String::from(
-                    "no majority confirms the state of this node; see `switchboard status`",
-                ));
+                return Err(BackupError::NoMajority);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
         Ok(())
     }
 
     /// Writes a backup and removes old ones. `found` are the backups from before the attempt.
-    async fn save(&self, folder: &Folder, found: Vec<BackupName>) -> Result<BackupName, String> {
-        copy::check_reserve(&self.raft.space(), 0).map_err(|error| error.to_string())?;
+    async fn save(
+        &self,
+        folder: &Folder,
+        found: Vec<BackupName>,
+    ) -> Result<BackupName, BackupError> {
+        copy::check_reserve(&self.raft.space(), 0).map_err(BackupError::DiskReserve)?;
+
         let wall_ms = clock::wall_ms();
-        let backup = self
-            .backups
-            .open()
-            .await
-            .map_err(|error| error.to_string())?;
+        let backup = self.backups.open().await?;
         let name = BackupName {
             cluster_id: folder.cluster_id,
             wall_ms,
             revision: backup.revision,
         };
-        let (raft, runtime, keep) = (self.raft.clone(), Handle::current(), self.schedule.keep);
-        apart(folder, move |folder| {
+
+        let raft = self.raft.clone();
+        let runtime = Handle::current();
+        let keep = self.schedule.keep;
+        in_folder(folder, move |folder| {
             let (partial, file) = folder.begin()?;
             copy::write(backup, file, &raft, &runtime)?;
             switchboard_raft::Backup::open(partial.path())?.verify()?;
@@ -248,12 +287,11 @@ impl BackupTask {
 }
 
 /// Runs work in the directory on a thread of its own, which may hang without harm.
-async fn apart<T: Send + 'static>(
+async fn in_folder<T: Send + 'static>(
     folder: &Folder,
-    work: impl FnOnce(Folder) -> std::io::Result<T> + Send + 'static,
-) -> Result<T, String> {
+    work: impl FnOnce(Folder) -> io::Result<T> + Send + 'static,
+) -> Result<T, BackupError> {
     let folder = folder.clone();
-    threads::apart(move || work(folder)).await.map_err(|error| error.to_string())?.map_err(|error| {
-        format!("{error}; --backup-dir needs a parent that exists, free space, and the permission to write")
-    })
+    let result = threads::apart(move || work(folder)).await?;
+    result.map_err(BackupError::Folder)
 }

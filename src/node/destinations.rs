@@ -17,7 +17,8 @@ pub(super) fn outside_cluster(
     raft: &Raft,
     view: &Arc<NodeView>,
 ) -> Arc<Destinations> {
-    let (raft, view) = (raft.clone(), Arc::clone(view));
+    let raft = raft.clone();
+    let view = Arc::clone(view);
     let list: ListAddresses = Arc::new(move || {
         let members = raft.status().members;
         let nodes = members
@@ -25,5 +26,6 @@ pub(super) fn outside_cluster(
             .map(|member| (&*member.addresses.peer, &*member.addresses.api));
         Box::pin(ready(listeners::of_cluster(&*view, nodes)))
     });
+
     Arc::new(destinations.except_cluster(bound.to_vec(), list))
 }

@@ -15,8 +15,10 @@ pub fn entries(data: &[u8], mut directory: Directory) {
         Ok(&entry),
         "an entry reads back as itself"
     );
+
     let applied = directory.apply(directory.revision() + 1, &entry);
     assert_eq!(directory.check_invariants(), Ok(()), "after {entry:?}");
+
     let reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
     assert_eq!(
         decode_reply(&reply),

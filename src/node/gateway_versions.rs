@@ -3,7 +3,7 @@
 //!
 //! The leader refuses the first use of such a feature while a gateway without it has a session, and
 //! refuses such a gateway a session while the feature is in use. It learns the protocol version of
-//! each gateway from the stream on which the session is opened and renewed, so the log needs no new
+//! each gateway from the link on which the session is opened and renewed, so the log needs no new
 //! format. Custom gateways have no peer address, see neither tokens nor keys nor apps, and are
 //! exempt.
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Command, Directory, Epoch, FORM_11, OpenSession, RuleCommand};
+use switchboard_directory::{Command, Directory, Epoch, FORMAT_11, OpenSession, RuleCommand};
 use switchboard_raft::Raft;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::peer::Failure;
@@ -26,7 +26,7 @@ use crate::log::replicated::ReplicatedDirectory;
 const RENEWALS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Interval at which that wait looks again.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// Maximum gateways that a refusal names.
 const NAMED_MAX: usize = 10;
@@ -46,8 +46,8 @@ const FEATURES: [Feature; 5] = [
         name: "session streams",
         since: SESSION_STREAMS,
         is_used_by: |command| matches!(command, Command::Attachment(_)),
-        // The retained changes outlast the last stream, and an earlier gateway can't read them.
-        is_in_use: |directory| directory.form() >= FORM_11,
+        // Retained changes outlast the last session stream, and an earlier gateway can't read them.
+        is_in_use: |directory| directory.format() >= FORMAT_11,
     },
     Feature {
         name: "message rules",
@@ -97,7 +97,7 @@ pub(crate) struct GatewayVersions {
     by_session: Lock<HashMap<Epoch, u8>>,
     /// Held from the check of a first use, or of an earlier gateway, until its entry is applied, so
     /// that neither overlooks the other.
-    turn: Mutex<()>,
+    change_lock: Mutex<()>,
 }
 
 impl GatewayVersions {
@@ -107,7 +107,7 @@ impl GatewayVersions {
             state,
             proposals,
             by_session: Lock::default(),
-            turn: Mutex::default(),
+            change_lock: Mutex::default(),
         }
     }
 
@@ -119,8 +119,9 @@ impl GatewayVersions {
         let Some(feature) = used.filter(|feature| self.missing(feature.since - 1).is_none()) else {
             return self.proposals.propose(command).await;
         };
+
         let deadline = Deadline::after(RENEWALS_WITHIN);
-        let _turn = self.turn.lock().await;
+        let _guard = self.change_lock.lock().await;
         self.check_all(feature, deadline).await?;
         self.proposals.propose(command).await
     }
@@ -131,6 +132,7 @@ impl GatewayVersions {
             if self.raft.leadership().borrow().is_none() {
                 return Err(Failure::NotLeader { leader: None });
             }
+
             let earlier =
                 self.names(|version| version.is_some_and(|version| version < feature.since));
             let obstacle = match (earlier, self.names(|version| version.is_none())) {
@@ -141,11 +143,12 @@ impl GatewayVersions {
                     format!("{names}: not heard since this leader started; try again")
                 }
                 (None, Some(_)) => {
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(POLL_EVERY).await;
                     continue;
                 }
                 (None, None) => return Ok(()),
             };
+
             let why = format!(
                 "the first use of {} needs all gateways, so that none ignores them; {obstacle}",
                 feature.name
@@ -162,16 +165,17 @@ impl GatewayVersions {
             .sessions()
             .filter(|live| live.session.addresses.peer.is_some());
         let mut selected = gateways.filter(|live| is_selected(versions.get(&live.epoch).copied()));
+
         let mut names: Vec<_> = selected
             .by_ref()
             .take(NAMED_MAX)
             .map(|live| format!("gateway {}", live.session.gateway))
             .collect();
-        names.extend(
-            Some(selected.count())
-                .filter(|more| *more > 0)
-                .map(|more| format!("{more} more")),
-        );
+        let more = selected.count();
+        if more > 0 {
+            names.push(format!("{more} more"));
+        }
+
         (!names.is_empty()).then(|| names.join(", "))
     }
 
@@ -197,9 +201,10 @@ impl GatewayVersions {
         {
             return Ok(None);
         }
-        let turn = self.turn.lock().await;
+
+        let guard = self.change_lock.lock().await;
         let Some(feature) = self.missing(version) else {
-            return Ok(Some(turn));
+            return Ok(Some(guard));
         };
         Err(format!(
             "gateway {} runs a release without {feature}, which this cluster uses; upgrade it",
@@ -212,12 +217,15 @@ impl GatewayVersions {
     pub(crate) fn note(&self, epoch: Epoch, version: u8) -> Option<&'static str> {
         {
             let directory = self.state.read();
+            // Custom gateways have no peer address, and are exempt.
             directory.session(epoch)?.session.addresses.peer.as_ref()?;
+
             let mut versions = self.by_session.lock();
             if versions.insert(epoch, version).is_none() {
                 versions.retain(|epoch, _| directory.session(*epoch).is_some());
             }
         }
+
         self.missing(version)
     }
 }

@@ -36,22 +36,24 @@ pub(super) struct Gauges {
 
 impl Gauges {
     /// Keeps the metrics up to date.
-    pub(super) async fn keep(self) {
-        let (mut counters, mut apps, mut snapshot) = (Counters::default(), Apps::default(), None);
+    pub(super) async fn run(self) {
+        let mut counters = Counters::default();
+        let mut apps = Apps::default();
+        let mut snapshot = None;
+
         loop {
             let status = self.raft.status();
-            let (leads, has_quorum) = (status.role == Role::Leader, self.readiness.is_confirmed());
+            let leads = status.role == Role::Leader;
+            let has_quorum = self.readiness.is_confirmed();
             telemetry::process_state(
                 &self.process,
                 self.readiness.check().is_ok(),
                 &status.cluster,
                 status.cluster_id,
             );
-            self.set("switchboard_raft_is_leader", f64::from(u8::from(leads)));
-            self.set(
-                "switchboard_raft_has_quorum",
-                f64::from(u8::from(has_quorum)),
-            );
+
+            self.set("switchboard_raft_is_leader", f64::from(leads));
+            self.set("switchboard_raft_has_quorum", f64::from(has_quorum));
             self.set("switchboard_raft_term", status.term as f64);
             self.set(
                 "switchboard_raft_commit_index",
@@ -64,6 +66,7 @@ impl Gauges {
                 .filter(|member| member.role == MemberRole::Voter)
                 .count();
             self.set("switchboard_raft_voters", voters as f64);
+
             // A leader that is cut off would report all others as silent.
             let speaks_for_all = leads && has_quorum;
             self.show_members(
@@ -71,7 +74,8 @@ impl Gauges {
                 status.committed.unwrap_or(0),
             );
             self.show_keys(speaks_for_all);
-            if std::mem::replace(&mut snapshot, status.snapshot) != status.snapshot
+
+            if snapshot != status.snapshot
                 && let Some(written) = self.raft.snapshot_written()
             {
                 self.set(
@@ -79,9 +83,12 @@ impl Gauges {
                     written as f64,
                 );
             }
+            snapshot = status.snapshot;
+
             self.show_directory();
             apps = count_apps(&self.state.frozen(), &apps, &self.process);
             counters = self.show_log(&counters);
+
             clock::tick(EVERY).await;
         }
     }
@@ -100,7 +107,7 @@ impl Gauges {
             gauge_sets::replace(&self.process, name, series);
         };
         each("switchboard_raft_member_answering", &|member| {
-            f64::from(u8::from(answers(member)))
+            f64::from(answers(member))
         });
         each(
             "switchboard_raft_member_lag_entries",
@@ -109,6 +116,7 @@ impl Gauges {
                 _ => committed.saturating_sub(member.matched.unwrap_or(0)) as f64,
             },
         );
+
         let tolerated = members.map(|members| {
             let answering: Vec<NodeId> = members
                 .iter()
@@ -131,16 +139,15 @@ impl Gauges {
     fn show_keys(&self, is_shown: bool) {
         let since_ms = clock::wall_ms().saturating_sub(ENDED_KEY_SHOWN_MS);
         let ends = |key: &Arc<ApiKey>| {
-            Some((
-                Arc::clone(key),
-                key.until_ms.filter(|until| *until > since_ms)?,
-            ))
+            let until_ms = key.until_ms.filter(|until| *until > since_ms)?;
+            Some((Arc::clone(key), until_ms))
         };
         let keys: Vec<_> = if is_shown {
             self.state.read().keys().filter_map(ends).collect()
         } else {
             Vec::new()
         };
+
         let each = |name, ms: &dyn Fn(&ApiKey, u64) -> u64| {
             let series = keys.iter().map(|(key, until_ms)| {
                 let (app, name) = scope::split(&key.name);
@@ -152,6 +159,7 @@ impl Gauges {
             });
             gauge_sets::replace(&self.process, name, series);
         };
+
         each(
             "switchboard_key_expiry_timestamp_seconds",
             &|_, until_ms| until_ms,
@@ -168,12 +176,14 @@ impl Gauges {
             self.set("switchboard_entries", stats.connections as f64);
             self.set("switchboard_users_online", stats.users as f64);
             self.set("switchboard_sessions", stats.sessions as f64);
+
             let drained: BTreeSet<_> = directory.drains().map(|(gateway, _)| gateway).collect();
             let undrained = directory
                 .sessions()
                 .filter(|live| !drained.contains(&live.session.gateway))
                 .count();
             self.set("switchboard_sessions_undrained", undrained as f64);
+
             self.set("switchboard_state_bytes", directory.state_bytes() as f64);
             let failing = directory
                 .webhooks()
@@ -181,14 +191,11 @@ impl Gauges {
                 .count();
             self.set("switchboard_webhooks_failing", failing as f64);
         }
-        let unreadable = self
-            .app_secrets
-            .plain_apps()
-            .0
-            .iter()
-            .filter(|app| check_secret(app).is_err())
-            .count();
+
+        let (apps, _) = self.app_secrets.plain_apps();
+        let unreadable = apps.iter().filter(|app| check_secret(app).is_err()).count();
         self.set("switchboard_app_secrets_unreadable", unreadable as f64);
+
         let retained = self.hub.retained();
         self.set("switchboard_watch_retained_events", retained.events as f64);
         self.set("switchboard_watch_retained_bytes", retained.bytes as f64);
@@ -197,15 +204,14 @@ impl Gauges {
 
     /// Shows the disk and the counters of the log, and returns these counters.
     fn show_log(&self, before: &Counters) -> Counters {
-        let (space, now, process) = (self.raft.space(), self.raft.counters(), || {
-            Arc::clone(&self.process)
-        });
+        let space = self.raft.space();
+        let now = self.raft.counters();
+        let process = || Arc::clone(&self.process);
+
         self.set("switchboard_disk_free_bytes", space.free as f64);
-        self.set(
-            "switchboard_disk_refusing",
-            f64::from(u8::from(space.short)),
-        );
+        self.set("switchboard_disk_refusing", f64::from(space.short));
         self.set("switchboard_raft_log_bytes", now.log_bytes as f64);
+
         counter!("switchboard_raft_leader_changes_total", "process" => process())
             .absolute(now.leader_changes);
         counter!("switchboard_raft_snapshots_installed_total", "process" => process())
@@ -214,17 +220,17 @@ impl Gauges {
             .absolute(now.undecodable_frames);
         counter!("switchboard_peers_refused_total", "process" => process(), "reason" => "raft")
             .absolute(now.peers_refused);
+
         record(
             "switchboard_raft_fsync_duration_seconds",
             &before.fsyncs,
             &now.fsyncs,
             &self.process,
         );
-        let (built_before, built) = (&before.snapshots_built, &now.snapshots_built);
         record(
             "switchboard_raft_snapshot_duration_seconds",
-            built_before,
-            built,
+            &before.snapshots_built,
+            &now.snapshots_built,
             &self.process,
         );
         now
@@ -269,6 +275,7 @@ fn count_apps(directory: &Directory, before: &Apps, process: &Arc<str>) -> Apps 
             .is_some_and(|app| before.get(id).is_none_or(|former| app.continues(former)))
     };
     app_metrics::retain(process, is_the_same);
+
     for app in apps.iter() {
         app_metrics::connections(
             process,
@@ -297,7 +304,8 @@ mod tests {
 
     #[test]
     fn the_weakest_set_of_voters_decides_how_many_failures_are_tolerated() {
-        let (three, five) = (vec![1, 2, 3], vec![1, 2, 3, 4, 5]);
+        let three = vec![1, 2, 3];
+        let five = vec![1, 2, 3, 4, 5];
         for (voter_sets, answering, tolerated) in [
             (vec![vec![1]], &[1][..], 0),
             (vec![three.clone()], &five[..], 1),

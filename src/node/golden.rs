@@ -403,7 +403,8 @@ fn what_version_4_adds_keeps_its_form() {
 
 #[test]
 fn what_version_12_adds_keeps_its_form() {
-    let (id, data) = ("m-1".into(), Payload::Json("1".into()));
+    let id = "m-1".into();
+    let data = Payload::Json("1".into());
     let message = Arc::new(Message {
         id,
         topic: None,
@@ -445,13 +446,11 @@ fn what_version_12_adds_keeps_its_form() {
 
 #[test]
 fn what_version_11_adds_keeps_its_form() {
-    let (id, users) = (
-        ConnectionId {
-            epoch: EPOCH,
-            serial: 1,
-        },
-        vec![Arc::from("alice")],
-    );
+    let id = ConnectionId {
+        epoch: EPOCH,
+        serial: 1,
+    };
+    let users = vec![Arc::from("alice")];
     let requests = [
         WatchRequest::Stamp(300),
         WatchRequest::IdleStamp(301),
@@ -894,13 +893,11 @@ fn deliveries_of_version_3_keep_their_form() {
 
 #[test]
 fn questions_to_gateways_of_version_3_keep_their_form() {
-    let (topic, id): (Arc<str>, _) = (
-        "room:7".into(),
-        ConnectionId {
-            epoch: EPOCH,
-            serial: 1,
-        },
-    );
+    let topic: Arc<str> = "room:7".into();
+    let id = ConnectionId {
+        epoch: EPOCH,
+        serial: 1,
+    };
     let onward = Onward {
         connection: id,
         gateway: "gw-2".into(),

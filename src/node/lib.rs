@@ -6,7 +6,7 @@
 //! - `feed/`: changes as JSON lines, with a grace for offline users; histories of users
 //! - `webhooks/`: delivery of these lines to registered receivers
 //! - `requests/`: requests of gateways and other nodes; changes of the membership
-//! - `streams/`: peer listener: control streams, watches, relayed streams
+//! - `links/`: peer listener: control links, watches, relayed links
 //! - `api/`: backend of the HTTP API, backups, topic lists
 //! - `backup_schedule/`: scheduled backups and their retention
 //!
@@ -94,7 +94,7 @@ const THREADS: usize = 1;
 const HAND_OVER: Duration = Duration::from_millis(800);
 
 /// Interval of the checks whether enough other voters run to elect a leader.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Longest time from the stop signal to the end of the process. A log that is not closed by then
 /// loses nothing that was acknowledged.
@@ -148,17 +148,19 @@ impl Node {
         peer: Listener,
         stop: CancellationToken,
     ) -> Result<Self, StartError> {
-        let (api_address, peer_address) = (api.address(), peer.address());
+        let api_address = api.address();
+        let peer_address = peer.address();
         let threads = Threads::start(THREADS, "raft")?;
         let (parts, queues) =
             Components::open(settings, api_address, peer_address, threads.handle()).await?;
-        let (raft, readiness) = (parts.raft.clone(), parts.readiness.clone());
+
+        let raft = parts.raft.clone();
+        let readiness = parts.readiness.clone();
         #[cfg(feature = "simulation")]
         let probe = parts.probe();
-        let (has_apps, store) = (
-            parts.has_apps.subscribe(),
-            Arc::clone(&parts.embedded_store),
-        );
+        let has_apps = parts.has_apps.subscribe();
+        let store = Arc::clone(&parts.embedded_store);
+
         let end = CancellationToken::new();
         let tasks = parts.run(queues, api, peer, &end);
         Ok(Self {
@@ -180,13 +182,14 @@ impl Node {
     /// Runs until the node is stopped or can't go on.
     ///
     /// # Errors
-    /// A sentence that says why the node can't go on. The process must end then, so that nothing
+    /// The reason why the node can't go on. The process must end then, so that nothing
     /// builds on a log whose state on disk is unknown.
-    pub async fn wait(mut self) -> Result<(), String> {
+    pub async fn wait(mut self) -> Result<(), raft::FatalReason> {
         let result = tokio::select! {
             () = self.stop.cancelled() => Ok(()),
-            fatal = self.raft.stopped() => Err(fatal.to_string()),
+            fatal = self.raft.stopped() => Err(fatal),
         };
+
         if result.is_ok() {
             // A planned stop hands over leadership, which saves an election. The listeners stay
             // open meanwhile and refer callers to the new leader.
@@ -196,6 +199,7 @@ impl Node {
             }
             self.store.stop().await;
         }
+
         self.stop.cancel();
         self.end.cancel();
         if result.is_ok() {
@@ -224,7 +228,8 @@ impl Node {
 async fn majority_gone(raft: &Raft) {
     loop {
         // A successful handover finishes before the first check.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
+
         let raft::Status {
             id,
             members,
@@ -235,6 +240,7 @@ async fn majority_gone(raft: &Raft) {
             .iter()
             .filter(|member| member.role == raft::MemberRole::Voter)
             .collect();
+
         let others = voters.iter().filter(|member| member.id != id);
         let refusals = join_all(others.map(|member| refuses(&member.addresses.peer))).await;
         let gone = refusals.into_iter().filter(|refuses| *refuses).count();
@@ -245,7 +251,7 @@ async fn majority_gone(raft: &Raft) {
 }
 
 async fn refuses(address: &str) -> bool {
-    let connected = Deadline::after(LOOK_EVERY)
+    let connected = Deadline::after(POLL_EVERY)
         .limit(net::connect(address))
         .await;
     matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)

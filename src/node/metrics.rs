@@ -8,23 +8,38 @@ use switchboard_directory::{Command, Entry, Op, OpOutcome, OpRefused, Outcome};
 /// Counters of proposed operations, looked up once.
 #[derive(Debug)]
 pub(super) struct OpMetrics {
-    register: [Counter; 5],
+    register_ok: Counter,
+    register_pending: Counter,
+    register_limit: Counter,
+    register_conflict: Counter,
+    register_refused: Counter,
     unregister: Counter,
-    meta: [Counter; 2],
-    topics: [Counter; 2],
+    meta_ok: Counter,
+    meta_refused: Counter,
+    topics_ok: Counter,
+    topics_refused: Counter,
     takeovers: Counter,
     fenced: Counter,
 }
 
 impl OpMetrics {
     pub(super) fn new(process: &Arc<str>) -> Self {
-        let counter = |op: &'static str, result: &'static str| metrics::counter!("switchboard_ops_total", "process" => Arc::clone(process), "op" => op, "result" => result);
+        let counter = |op: &'static str, result: &'static str| {
+            metrics::counter!("switchboard_ops_total",
+                "process" => Arc::clone(process), "op" => op, "result" => result)
+        };
+
         Self {
-            register: ["ok", "pending", "limit", "conflict", "refused"]
-                .map(|result| counter("register", result)),
+            register_ok: counter("register", "ok"),
+            register_pending: counter("register", "pending"),
+            register_limit: counter("register", "limit"),
+            register_conflict: counter("register", "conflict"),
+            register_refused: counter("register", "refused"),
             unregister: counter("unregister", "ok"),
-            meta: [counter("meta", "ok"), counter("meta", "refused")],
-            topics: [counter("topics", "ok"), counter("topics", "refused")],
+            meta_ok: counter("meta", "ok"),
+            meta_refused: counter("meta", "refused"),
+            topics_ok: counter("topics", "ok"),
+            topics_refused: counter("topics", "refused"),
             takeovers: metrics::counter!("switchboard_takeovers_total", "process" => Arc::clone(process)),
             fenced: counter("batch", "refused"),
         }
@@ -47,20 +62,21 @@ impl OpMetrics {
 
     fn count_op(&self, op: &Op, outcome: &OpOutcome) {
         let counter = match (op, outcome) {
-            (Op::Register(_), OpOutcome::Pending) => &self.register[1],
-            (Op::Register(_), OpOutcome::Refused(OpRefused::ConnectionLimit { .. })) => {
-                &self.register[2]
-            }
-            (Op::Register(_), OpOutcome::Refused(OpRefused::Conflict { .. })) => &self.register[3],
-            (Op::Register(_), OpOutcome::Refused(_)) => &self.register[4],
-            (Op::Register(_), _) => &self.register[0],
+            (Op::Register(_), outcome) => match outcome {
+                OpOutcome::Pending => &self.register_pending,
+                OpOutcome::Refused(OpRefused::ConnectionLimit { .. }) => &self.register_limit,
+                OpOutcome::Refused(OpRefused::Conflict { .. }) => &self.register_conflict,
+                OpOutcome::Refused(_) => &self.register_refused,
+                _ => &self.register_ok,
+            },
             (Op::Unregister { .. }, _) => &self.unregister,
-            (Op::Meta { .. }, OpOutcome::Refused(_)) => &self.meta[1],
-            (Op::Meta { .. }, _) => &self.meta[0],
-            (Op::Join { .. } | Op::Leave { .. }, OpOutcome::Refused(_)) => &self.topics[1],
-            (Op::Join { .. } | Op::Leave { .. }, _) => &self.topics[0],
+            (Op::Meta { .. }, OpOutcome::Refused(_)) => &self.meta_refused,
+            (Op::Meta { .. }, _) => &self.meta_ok,
+            (Op::Join { .. } | Op::Leave { .. }, OpOutcome::Refused(_)) => &self.topics_refused,
+            (Op::Join { .. } | Op::Leave { .. }, _) => &self.topics_ok,
         };
         counter.increment(1);
+
         // A pending newcomer takes over, too, unless another one comes in between.
         if matches!(outcome, OpOutcome::Pending)
             || matches!(outcome, OpOutcome::Registered { superseded, .. } if !superseded.is_empty())

@@ -162,41 +162,34 @@ pub fn inspect(backup: &mut dyn Read) -> Result<BackupFacts, FilesError> {
         Ok(directory) => (Some(StateFacts::of(&directory)), None),
         Err(error) => (None, Some(error.to_string())),
     };
+
     let rest = io::copy(&mut counted, &mut io::sink());
     if damage.is_none() {
         rest.map_err(|error| unreadable(&error))?;
     }
     let bytes = u64::MAX - counted.limit();
-    let About {
-        format,
-        cluster,
-        cluster_id: id,
-        index,
-        term,
-        members,
-    } = about;
-    let role = |role| {
-        if role == MemberRole::Voter {
-            "voter"
-        } else {
-            "learner"
-        }
-    };
-    let members = members.into_iter().map(|(id, at, as_)| MemberFacts {
-        id,
-        role: role(as_),
-        peer: at.peer,
-        api: at.api,
-    });
-    let (revision, members) = (index, members.collect());
+
+    let members = about
+        .members
+        .into_iter()
+        .map(|(id, addresses, role)| MemberFacts {
+            id,
+            role: match role {
+                MemberRole::Voter => "voter",
+                MemberRole::Learner => "learner",
+            },
+            peer: addresses.peer,
+            api: addresses.api,
+        });
+
     Ok(BackupFacts {
-        format,
-        cluster,
-        cluster_id: cluster_id(id),
-        revision,
-        term,
+        format: about.format,
+        cluster: about.cluster,
+        cluster_id: cluster_id(about.cluster_id),
+        revision: about.index,
+        term: about.term,
         bytes,
-        members,
+        members: members.collect(),
         state,
         damage,
     })
@@ -228,7 +221,9 @@ fn load(backup: &mut dyn Read) -> Result<(About, io::Result<Directory>), FilesEr
             "it is a backup of messages, and no snapshot; `switchboard messages restore` takes it";
         return Err(FilesError::Backup(why.to_owned()));
     }
-    let (machine, mut backup) = (rebuilt(&Arc::from(PROCESS)), start.as_slice().chain(backup));
+
+    let machine = new_state_machine(&Arc::from(PROCESS));
+    let mut backup = start.as_slice().chain(backup);
     let (about, state) =
         Backup::read(&mut backup, Some(&machine)).map_err(|error| unreadable(&error))?;
     Ok((about, state.map(|()| machine.frozen())))
@@ -242,6 +237,7 @@ pub fn newest_backups(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut backups = folder::newest_first(folder::list(dir)?, clock::wall_ms());
     backups.sort_by_key(|backup| backup.cluster_id);
     backups.dedup_by_key(|backup| backup.cluster_id);
+
     Ok(backups
         .iter()
         .map(|backup| dir.join(backup.to_string()))
@@ -249,7 +245,7 @@ pub fn newest_backups(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Creates a state machine without watchers.
-fn rebuilt(process: &Arc<str>) -> ReplicatedDirectory {
+fn new_state_machine(process: &Arc<str>) -> ReplicatedDirectory {
     ReplicatedDirectory::new(
         Arc::new(WatchHub::new(Retention {
             events: 0,
@@ -298,33 +294,40 @@ pub fn restore(
 ) -> Result<NewCluster, FilesError> {
     let (about, loaded) = load(backup)?;
     let directory = loaded.map_err(|error| unreadable(&error))?;
-    begin(
+    write_new_cluster(
         &directory,
-        (&about.cluster, about.cluster_id),
+        &about.cluster,
+        about.cluster_id,
         data_dir,
         revision_above,
     )
 }
 
-fn begin(
+fn write_new_cluster(
     old: &Directory,
-    (cluster, old_cluster_id): (&str, u64),
+    cluster: &str,
+    old_cluster_id: u64,
     data_dir: &Path,
     revision_above: Revision,
 ) -> Result<NewCluster, FilesError> {
     old.check_invariants().map_err(FilesError::Unsound)?;
-    let first = FirstRevision::new(old.revision().max(revision_above), clock::wall_ms());
+
+    let highest_known = old.revision().max(revision_above);
+    let first = FirstRevision::new(highest_known, clock::wall_ms());
     let new = old
         .clone()
         .begin_at(first.revision)
-        .map_err(|_| NoRevisionsLeft(old.revision().max(revision_above)))?;
+        .map_err(|_| NoRevisionsLeft(highest_known))?;
     new.check_invariants().map_err(FilesError::Unsound)?;
-    let (revision, id) = (new.revision(), random::number().max(1));
+
+    let revision = new.revision();
+    let id = random::number().max(1);
     let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory(new));
     written.map_err(|source| FilesError::Write {
         dir: data_dir.to_owned(),
         source,
     })?;
+
     Ok(NewCluster {
         cluster: cluster.to_owned(),
         cluster_id: cluster_id(id),
@@ -404,12 +407,14 @@ pub async fn force_new(
 ) -> Result<(DirectoryFacts, NewCluster), FilesError> {
     let (survey, machine) = rebuild(old_dir, Some(data_dir), UpTo::Everything).await?;
     let directory = machine.frozen();
-    let mut begun = begin(
+    let mut begun = write_new_cluster(
         &directory,
-        (&survey.cluster, survey.cluster_id),
+        &survey.cluster,
+        survey.cluster_id,
         data_dir,
         revision_above,
     )?;
+
     if StoreFacts::of(directory.message_rules()) == Some(StoreFacts::Embedded { node: survey.id }) {
         begun.messages = MessageCarryover::copy(survey.id, old_dir, data_dir);
     }
@@ -423,8 +428,10 @@ async fn rebuild(
     new_dir: Option<&Path>,
     up_to: UpTo,
 ) -> Result<(Survey, ReplicatedDirectory), FilesError> {
-    let (temporary, leftovers) = (std::env::temp_dir(), scratch::leftovers(data_dir));
+    let temporary = std::env::temp_dir();
+    let leftovers = scratch::leftovers(data_dir);
     let mut refusals = Vec::new();
+
     for place in [Some(&*temporary), new_dir, Some(data_dir)]
         .into_iter()
         .flatten()
@@ -436,7 +443,7 @@ async fn rebuild(
         };
         let refusal = match created.and_then(|()| scratch::create_in(place)) {
             Ok(copy) => {
-                let machine = rebuilt(&Arc::from(PROCESS));
+                let machine = new_state_machine(&Arc::from(PROCESS));
                 match raft::survey(data_dir, copy.path(), up_to, &machine).await {
                     Err(raft::StartError::Io { source, .. })
                         if source.kind() == io::ErrorKind::StorageFull =>
@@ -452,6 +459,7 @@ async fn rebuild(
             }
             Err(error) => error,
         };
+
         let why = match refusal.kind() {
             io::ErrorKind::NotFound => String::from("no such directory"),
             // The text of the error has the random name of the copy.
@@ -459,5 +467,6 @@ async fn rebuild(
         };
         refusals.push(format!("{}: {why}", place.display()));
     }
+
     Err(FilesError::NoScratch(refusals.join("; ")))
 }

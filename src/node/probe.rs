@@ -22,6 +22,7 @@ pub async fn write_aged(nodes: &[Settings], term: u64, revision: Revision) -> io
     let member =
         |node: &Settings| Ok(node.raft(address(&node.listen_api)?, address(&node.listen_peer)?));
     let members: Vec<_> = nodes.iter().map(member).collect::<io::Result<_>>()?;
+
     let mut directory = Directory::new();
     directory.advance(revision);
     switchboard_raft::write_aged(&members, term, revision, &FrozenDirectory(directory)).await

@@ -49,18 +49,18 @@ impl Readiness {
         if let Some(why) = members::shut_out(&self.raft) {
             return Err(why);
         }
+
         let is_confirmed = self.is_confirmed();
         // A rolling restart must not go on while this node's vote is still missing.
-        if let Some(obstacle) = self
-            .raft
-            .obstacle()
-            .filter(|_| !is_confirmed || self.raft.status().role == Role::Learner)
+        if let Some(obstacle) = self.raft.obstacle()
+            && (!is_confirmed || self.raft.status().role == Role::Learner)
         {
             return Err(obstacle);
         }
         if is_confirmed {
             return Ok(());
         }
+
         let status = self.raft.status();
         let absentees = self.absentees().clone();
         Err(match status.standing {
@@ -100,7 +100,7 @@ impl Readiness {
     }
 
     /// Probes the other members while this node has no quorum.
-    pub(super) async fn keep_asking(self) {
+    pub(super) async fn keep_probing(self) {
         loop {
             let waits_for_others =
                 !self.is_confirmed() && self.raft.standing() != Standing::Joining;
@@ -110,6 +110,7 @@ impl Readiness {
                 None
             };
             *self.absentees() = absentees.map(|absentees| absentees.iter().map(sentence).collect());
+
             tokio::time::sleep(random::jittered(ASK_EVERY, 0.3)).await;
         }
     }
@@ -163,26 +164,30 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
     let Some(absentees) = absentees else {
         return format!("no leader is confirmed; that needs {quorum} of the {voters} voters");
     };
+
     let answering = voters.saturating_sub(absentees.len());
     let absent = if absentees.is_empty() {
         String::new()
     } else {
         format!(" ({})", absentees.join("; "))
     };
+
     if answering < quorum {
         return format!(
             "no quorum: {answering} of {voters} voters answer, {quorum} must{absent}; start the others, or mend the way to them. Use force-new-cluster only if their data is lost"
         );
     }
-    if let (Some(_), Some(committed)) = (
-        status.leader,
-        status.committed.filter(|index| *index > status.applied),
-    ) {
+
+    if status.leader.is_some()
+        && let Some(committed) = status.committed
+        && committed > status.applied
+    {
         let applied = status.applied;
         return format!(
             "this node catches up: it has applied {applied} of at least {committed} entries; wait for it"
         );
     }
+
     format!(
         "no leader: {answering} of {voters} voters answer{absent}, and {quorum} are enough to elect one; if that takes longer \
          than seconds, see their logs: a leader may be unable to reach this node"
@@ -197,7 +202,8 @@ mod tests {
 
     #[test]
     fn a_node_that_is_behind_its_leader_blames_no_election() {
-        let (role, state) = (MemberRole::Voter, MemberState::Unknown);
+        let role = MemberRole::Voter;
+        let state = MemberState::Unknown;
         let voter = |id| Member {
             id,
             addresses: Addresses::default(),

@@ -94,7 +94,7 @@ pub struct Settings {
     pub log_engine: raft::LogEngine,
     /// Shared secrets of the cluster, which encrypt the secrets of webhooks.
     pub secrets: Option<Arc<ClusterSecrets>>,
-    /// Credentials for streams to and from other processes.
+    /// Credentials for links to and from other processes.
     pub tls: Option<Arc<PeerTls>>,
 }
 
@@ -189,22 +189,20 @@ impl Settings {
                 .clone()
                 .unwrap_or_else(|| api.to_string()),
         };
-        let mut founders: BTreeMap<u64, raft::Addresses> = self
-            .peers
-            .iter()
-            .map(|(id, peer)| {
-                (
-                    *id,
-                    raft::Addresses {
-                        peer: peer.clone(),
-                        api: String::new(),
-                    },
-                )
-            })
-            .collect();
-        if let Some(own) = founders.get_mut(&self.id) {
-            *own = advertise.clone();
+
+        let mut founders = BTreeMap::new();
+        for (id, peer) in &self.peers {
+            let addresses = if *id == self.id {
+                advertise.clone()
+            } else {
+                raft::Addresses {
+                    peer: peer.clone(),
+                    api: String::new(),
+                }
+            };
+            founders.insert(*id, addresses);
         }
+
         raft::Settings {
             founders,
             join: self.join,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_directory::{
-    Command, FORM_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope,
+    Command, FORMAT_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope,
 };
 use switchboard_raft::{Member, MemberRole, MemberState, Raft, Status};
 use switchboard_runtime::random;
@@ -36,6 +36,7 @@ fn fitness(member: &Member, committed: u64, awaits_vote: bool) -> Fitness {
     let keeps_up = member
         .matched
         .is_some_and(|matched| matched + LAG_MAX >= committed);
+
     match (member.state, member.role) {
         (MemberState::Leader, _) => Fitness::Leader,
         _ if !keeps_up || member.short.is_some() => Fitness::Unfit,
@@ -80,6 +81,11 @@ impl StoreChooser {
         StoreChoice::new(node, self.is_external).after(current)
     }
 
+    pub(crate) fn is_member(&self, node: u64) -> bool {
+        let members = self.raft.status().members;
+        members.iter().any(|member| member.id == node)
+    }
+
     /// Ids of the members, ordered by their fitness for the store.
     pub(crate) fn fittest_first(&self) -> Vec<u64> {
         let Status {
@@ -87,6 +93,7 @@ impl StoreChooser {
             committed,
             ..
         } = self.raft.status();
+
         members.sort_by_cached_key(|member| {
             fitness(
                 member,
@@ -125,12 +132,13 @@ impl StoreUpkeep {
         let Some(rule) = &self.preset_rule else {
             return;
         };
+
         let has_had_rules = self
             .state
             .rules()
             .of_app(scope::app_of(&rule.name))
             .is_some();
-        if !has_had_rules && self.chooser.raft.cannot_read(FORM_9).is_empty() {
+        if !has_had_rules && self.chooser.raft.cannot_read(FORMAT_9).is_empty() {
             self.propose(self.chooser.put(Arc::clone(rule))).await;
         }
     }
@@ -140,16 +148,18 @@ impl StoreUpkeep {
             return;
         };
         let store = self.chooser.choose(Some(former));
-        if store == former
-            || !self
-                .propose(RuleCommand::ChooseStore {
-                    store,
-                    former: Some(former),
-                })
-                .await
-        {
+        if store == former {
             return;
         }
+
+        let command = RuleCommand::ChooseStore {
+            store,
+            former: Some(former),
+        };
+        if !self.propose(command).await {
+            return;
+        }
+
         if store.is_external != former.is_external {
             let engine = if store.is_external {
                 "redis"
@@ -161,10 +171,9 @@ impl StoreUpkeep {
                 "the message store follows --message-store of this leader; messages do not move"
             );
         } else if !store.is_external {
-            let (former, node) = (former.node, store.node);
             tracing::warn!(
-                former,
-                node,
+                former = former.node,
+                node = store.node,
                 "another node begins an empty message store, because the former is no member; `messages save \
                  --data-dir` and `messages restore` bring its messages back from a sound disk"
             );

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Command, FORM_10, RuleCommand, StoreChoice};
+use switchboard_directory::{Command, FORMAT_10, RuleCommand, StoreChoice};
 use switchboard_push::store::{MessageStore, is_alive};
 use switchboard_push::view::View;
 use switchboard_raft::MemberState;
@@ -29,11 +29,13 @@ use crate::store_choice::StoreChooser;
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
 /// Interval of the looks for a handover that no leader has recorded.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// Time without an answer after which a move ends: if the store has never answered and its node is
-/// silent to the log too, and otherwise.
-const SILENT_FOR: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(20));
+/// Time without an answer after which a move ends.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// The same time for a store that has never answered, and whose node is silent to the log too.
+const DEAD_STORE_SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Time in which the leader learns the release of a node that has just restarted.
 const RELEASE_KNOWN_WITHIN: Duration = Duration::from_secs(3);
@@ -45,8 +47,11 @@ const SETTLES_WITHIN: Duration = Duration::from_millis(1500);
 /// Time after which a node that answers and copies nothing counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(120);
 
-/// Copies that one move tries, and the pause between two of them.
-const ATTEMPTS: (usize, Duration) = (4, Duration::from_millis(500));
+/// Copies that one move tries.
+const ATTEMPTS: usize = 4;
+
+/// Pause between two copies.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Time for which a failure waits for the repeated request of its caller.
 const FAILURE_LASTS: Duration = Duration::from_secs(5);
@@ -71,6 +76,31 @@ pub(crate) struct MoveFailure {
     pub(crate) why: String,
     /// Whether the store has answered since the move began.
     pub(crate) is_store_alive: bool,
+}
+
+/// Reason why a copy of the store was not completed.
+#[derive(Debug, thiserror::Error)]
+enum HandoverError {
+    #[error("the cluster has no other node")]
+    NoTarget,
+    #[error("node {0} is no member")]
+    NoMember(u64),
+    /// Failure as the node with the store has reported it.
+    #[error("{0}")]
+    CopyFailed(String),
+    #[error("node {0} runs a release before 0.4.0")]
+    EarlierRelease(u64),
+    #[error("node {0} has copied nothing for {limit:?}", limit = STUCK_AFTER)]
+    Stuck(u64),
+    #[error(transparent)]
+    NoAnswer(StoreError),
+}
+
+impl HandoverError {
+    /// Whether a further copy may succeed.
+    fn is_retryable(&self) -> bool {
+        matches!(self, Self::NoMember(_) | Self::CopyFailed(_))
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -119,7 +149,7 @@ pub(crate) struct StoreMover {
     job: watch::Sender<Job>,
     /// Held while a move is recorded and settles, or a member is removed. So the store never moves
     /// to a node that is leaving.
-    pub(crate) turn: Mutex<()>,
+    pub(crate) change_lock: Mutex<()>,
 }
 
 impl StoreMover {
@@ -135,7 +165,7 @@ impl StoreMover {
             proposals,
             store,
             job: watch::Sender::new(Job::None),
-            turn: Mutex::default(),
+            change_lock: Mutex::default(),
         }
     }
 
@@ -159,6 +189,7 @@ impl StoreMover {
         let Some(former) = self.misplaced(destination) else {
             return Ok(());
         };
+
         let failure = |job: &Job| match job {
             Job::Failed(of, to, failure, at)
                 if (*of, *to) == (former, destination) && at.elapsed() < FAILURE_LASTS =>
@@ -167,6 +198,7 @@ impl StoreMover {
             }
             _ => None,
         };
+
         self.job.send_if_modified(|job| {
             let begins = !matches!(job, Job::Running(..)) && failure(job).is_none();
             if begins {
@@ -174,13 +206,19 @@ impl StoreMover {
             }
             begins
         });
+
         let mut jobs = self.job.subscribe();
         let _ = Deadline::after(within)
             .limit(jobs.wait_for(|job| !matches!(job, Job::Running(..))))
             .await;
+
+        // Only one caller gets a failure, so that the next request begins a new move.
         let mut failed = None;
         self.job.send_if_modified(|job| {
-            failed = failure(job).inspect(|_| *job = Job::None);
+            failed = failure(job);
+            if failed.is_some() {
+                *job = Job::None;
+            }
             false
         });
         let Some(mut failed) = failed.filter(|_| self.misplaced(destination) == Some(former))
@@ -200,17 +238,17 @@ impl StoreMover {
         loop {
             let job = jobs.borrow_and_update().clone();
             if let Job::Running(former, destination, allowed) = job {
-                let failed = |failure| Job::Failed(former, destination, failure, Instant::now());
-                self.job.send_replace(
-                    self.carry_out(former, destination, allowed)
-                        .await
-                        .map_or_else(failed, |()| Job::None),
-                );
+                let ended = match self.carry_out(former, destination, allowed).await {
+                    Ok(()) => Job::None,
+                    Err(failure) => Job::Failed(former, destination, failure, Instant::now()),
+                };
+                self.job.send_replace(ended);
             } else if self.leads() && self.store.pause().is_some() {
                 self.record_handover().await;
             }
+
             tokio::select! {
-                () = clock::tick(LOOK_EVERY) => {}
+                () = clock::tick(POLL_EVERY) => {}
                 _ = jobs.changed() => {}
             }
         }
@@ -231,8 +269,8 @@ impl StoreMover {
         let mut contact = Contact { is_alive, heard };
 
         let moved = self.try_targets(former, destination, &mut contact).await;
-        moved.map_err(|why| MoveFailure {
-            why,
+        moved.map_err(|error| MoveFailure {
+            why: error.to_string(),
             is_store_alive: contact.is_alive,
         })
     }
@@ -242,9 +280,9 @@ impl StoreMover {
         former: StoreChoice,
         destination: Destination,
         contact: &mut Contact,
-    ) -> Result<(), String> {
-        let mut failure = String::from("the cluster has no other node");
-        for attempt in 0..ATTEMPTS.0 {
+    ) -> Result<(), HandoverError> {
+        let mut failure = HandoverError::NoTarget;
+        for attempt in 0..ATTEMPTS {
             let mut targets = match destination {
                 Destination::Node(node) => vec![node],
                 Destination::AwayFrom(_) => self.chooser.fittest_first(),
@@ -253,23 +291,23 @@ impl StoreMover {
             let Some(to) = targets.iter().cycle().nth(attempt) else {
                 break;
             };
-            match self.hand_over(former, *to, contact).await? {
-                Some(failed) => failure = failed,
-                None => return Ok(()),
+
+            match self.hand_over(former, *to, contact).await {
+                Err(error) if error.is_retryable() => failure = error,
+                result => return result,
             }
-            sleep(ATTEMPTS.1).await;
+            sleep(RETRY_PAUSE).await;
         }
         Err(failure)
     }
 
-    /// Directs one copy, until the store has another place or this node leads no more. Returns the
-    /// failure of that copy, or as an error one that no further copy would avoid.
+    /// Directs one copy, until the store has another place or this node leads no more.
     async fn hand_over(
         &self,
         former: StoreChoice,
         to: u64,
         contact: &mut Contact,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<(), HandoverError> {
         let id = random::number();
         let mut latest = CopyState::Idle;
         let mut progressed = Instant::now();
@@ -277,7 +315,7 @@ impl StoreMover {
         while self.leads() && self.view.store_choice() == Some(former) {
             if let Some(node) = self.earlier_release() {
                 if progressed.elapsed() >= RELEASE_KNOWN_WITHIN {
-                    return Err(format!("node {node} runs a release before 0.4.0"));
+                    return Err(HandoverError::EarlierRelease(node));
                 }
                 sleep(ASK_EVERY).await;
                 continue;
@@ -289,9 +327,9 @@ impl StoreMover {
                 .await;
             contact.note(&answer);
             match answer {
-                Ok(CopyState::Failed { why, .. }) => return Ok(Some(why)),
+                Ok(CopyState::Failed { why, .. }) => return Err(HandoverError::CopyFailed(why)),
                 Ok(CopyState::Idle) if self.view.store_choice() == Some(former) => {
-                    return Ok(Some(format!("node {to} is no member")));
+                    return Err(HandoverError::NoMember(to));
                 }
                 Ok(state) => {
                     if matches!(state, CopyState::HandedOver { .. }) {
@@ -303,21 +341,18 @@ impl StoreMover {
                         progressed = Instant::now();
                     }
                 }
-                Err(error) if contact.heard.elapsed() >= self.patience(former.node, contact) => {
-                    return Err(error.to_string());
+                Err(error) if contact.heard.elapsed() >= self.silence_max(former.node, contact) => {
+                    return Err(HandoverError::NoAnswer(error));
                 }
                 Err(_) => {}
             }
 
             if progressed.elapsed() >= STUCK_AFTER {
-                return Err(format!(
-                    "node {} has copied nothing for {STUCK_AFTER:?}",
-                    former.node
-                ));
+                return Err(HandoverError::Stuck(former.node));
             }
             sleep(ASK_EVERY).await;
         }
-        Ok(None)
+        Ok(())
     }
 
     fn is_silent(&self, node: u64) -> bool {
@@ -327,51 +362,47 @@ impl StoreMover {
             .all(|member| member.id != node || member.state == MemberState::Silent)
     }
 
-    fn patience(&self, node: u64, contact: &Contact) -> Duration {
+    fn silence_max(&self, node: u64, contact: &Contact) -> Duration {
         if !contact.is_alive && self.is_silent(node) {
-            SILENT_FOR.0
+            DEAD_STORE_SILENCE_MAX
         } else {
-            SILENT_FOR.1
+            SILENCE_MAX
         }
     }
 
     /// Running member that can't read the record of a move. A member that is down does not cost the
     /// messages: if it is of an earlier release, it asks for an upgrade when it returns.
     fn earlier_release(&self) -> Option<u64> {
-        let is_adopted = self.view.state.read().form() >= FORM_10;
+        let is_adopted = self.view.state.read().format() >= FORMAT_10;
         self.chooser
             .raft
-            .cannot_read(FORM_10)
+            .cannot_read(FORMAT_10)
             .into_iter()
             .find(|node| !is_adopted && !self.is_silent(*node))
     }
 
     /// Records the move that the node with the store has decided. The next look tries again.
     async fn record_handover(&self) {
-        let _turn = self.turn.lock().await;
-        let confirmed = self.view.linearize().await.ok().filter(|()| self.leads());
-        let Some(former) = confirmed.and_then(|()| self.view.store_choice()) else {
+        let _guard = self.change_lock.lock().await;
+        if self.view.linearize().await.is_err() || !self.leads() {
+            return;
+        }
+        let Some(former) = self.view.store_choice() else {
             return;
         };
+
         let node = match self.store.copy(CopyRequest::Report).await {
             Ok(CopyState::HandedOver { to, generation }) if generation == former.generation => to,
             _ => return,
         };
-        if self
-            .chooser
-            .raft
-            .status()
-            .members
-            .iter()
-            .all(|member| member.id != node)
-        {
+
+        if !self.chooser.is_member(node) {
             let _ = self.store.copy(CopyRequest::TakeBack { from: node }).await;
-        } else if self
-            .proposals
-            .propose(Command::Rule(RuleCommand::MoveStore { former, node }))
-            .await
-            .is_ok()
-        {
+            return;
+        }
+
+        let command = Command::Rule(RuleCommand::MoveStore { former, node });
+        if self.proposals.propose(command).await.is_ok() {
             tracing::info!(
                 former = former.node,
                 node,

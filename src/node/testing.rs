@@ -57,6 +57,7 @@ impl LoneNode {
             process: "test".into(),
         };
         feeds.confirmed.note(Instant::now());
+
         Self {
             directory: Directory::new(),
             hub,
@@ -149,6 +150,7 @@ impl LoneNode {
         if cursor >= applied {
             return Ok(Vec::new());
         }
+
         let (frames, until): (Vec<_>, _) = match filter.0.take(cursor, applied) {
             Ok(routed) => (
                 routed
@@ -169,6 +171,7 @@ impl LoneNode {
                 )
             }
         };
+
         let frames = frames.iter().map(|frame| match frame.decoded() {
             WatchMessage::Directory(frame) => frame,
             other => unreachable!("a change is no {other:?}"),
@@ -187,18 +190,17 @@ impl LoneNode {
             &self.directory,
             &crate::log::url_cipher::UrlCipher::default(),
         )];
-        frames.extend(
-            with_topics
-                .then(|| snapshot::all_topics(&self.directory, true))
-                .into_iter()
-                .flatten(),
-        );
+        if with_topics {
+            frames.extend(snapshot::all_topics(&self.directory, true));
+        }
+
         let mut after = None;
         while with_connections && let Some((last, chunk)) = snapshot::chunk(&self.directory, after)
         {
             frames.push(chunk);
             after = Some(last);
         }
+
         frames.push(WatchFrame::SnapshotEnd {
             revision: self.directory.revision(),
         });

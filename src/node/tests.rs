@@ -209,7 +209,8 @@ async fn every_node_serves_watches_and_echoes_stamps_after_what_they_saw() {
     for _ in &group.nodes {
         // Each watch goes to another node.
         let mut watch = group.directory.watch(WatchFrom::Snapshot).await.unwrap();
-        let (mut sessions, mut users) = (0, Vec::new());
+        let mut sessions = 0;
+        let mut users = Vec::new();
         let revision = loop {
             match watch.next().await.unwrap() {
                 WatchFrame::SnapshotChunk {
@@ -433,7 +434,8 @@ async fn a_leader_that_is_left_alone_acknowledges_no_renewal() {
     // The leader does not give up its office at once. Until then it believes that it leads, and the
     // test asks it all the time.
     const WATCHED: Duration = Duration::from_secs(1);
-    let (alone, mut renewed) = (Instant::now(), None);
+    let alone = Instant::now();
+    let mut renewed = None;
     let acked = loop {
         assert!(alone.elapsed() < patience(), "it notices that it is alone");
         if matches!(renew().await, Ok(Answer::Renewed { .. })) {
@@ -459,7 +461,8 @@ async fn a_node_that_is_left_alone_answers_from_memory_only_where_it_is_asked_to
     let mut group = group(3).await;
     let epoch = group.session("gw-1").await;
     let alone = group.nodes.swap_remove(0);
-    let (cluster, name) = ("test".to_owned(), "a test".to_owned());
+    let cluster = "test".to_owned();
+    let name = "a test".to_owned();
     let directory = Directory::new(ClientSettings {
         cluster,
         name,
@@ -538,7 +541,8 @@ async fn a_watcher_that_never_reads_is_cut_off_and_nobody_else_notices() {
     // This watcher reads all the time: on a slow machine, the batches alone take longer than a
     // write may.
     let quick = tokio::spawn(async move {
-        let (mut opened, mut marks) = (0, 0);
+        let mut opened = 0;
+        let mut marks = 0;
         while opened < OPS * BATCHES || marks < 25 {
             match frame(&mut quick).await {
                 WatchFrame::Events { events, .. } => opened += opens(&events),

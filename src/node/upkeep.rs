@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_directory::{ApiKey, Apps, Command, Directory, FORM_5, FORM_7, Outcome, Revision};
+use switchboard_directory::{
+    ApiKey, Apps, Command, Directory, FORMAT_5, FORMAT_7, Outcome, Revision,
+};
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
 use tokio::time::Instant;
@@ -57,22 +59,32 @@ pub(super) struct Upkeep {
     pub(super) audit_keep: Duration,
 }
 
+/// Complete search for the remains of removed apps.
+struct Sweep {
+    /// Apps at the start of the search.
+    apps: Apps,
+    finished: Instant,
+}
+
 impl Upkeep {
     /// Does what is due, until the task is dropped.
     pub(super) async fn run(mut self) {
-        let (mut report_due, mut audit_due) = (Instant::now() + FIRST_REPORT, Instant::now());
-        let mut swept = None;
+        let mut report_due = Instant::now() + FIRST_REPORT;
+        let mut audit_due = Instant::now();
+        let mut last_sweep = None;
         let mut ticks = self.leases.ticks(TICK);
+
         loop {
             ticks.next().await;
             if !self.leads() {
-                swept = None;
+                last_sweep = None;
                 report_due = Instant::now() + FIRST_REPORT;
                 continue;
             }
+
             self.store_first_key(&mut report_due).await;
             self.end_expired().await;
-            self.end_remains(&mut swept).await;
+            self.end_remains(&mut last_sweep).await;
             self.forget_gateways().await;
             if audit_due <= Instant::now() {
                 self.forget_audit().await;
@@ -89,16 +101,17 @@ impl Upkeep {
     /// stored before.
     async fn store_first_key(&mut self, report_due: &mut Instant) {
         let Some(key) = &self.first_key else { return };
-        let (is_known, form) = {
+        let (is_known, format) = {
             let directory = self.state.read();
-            (directory.was_first_key(&key.hash), directory.form())
+            (directory.was_first_key(&key.hash), directory.format())
         };
         if is_known {
             self.first_key = None;
             return;
         }
-        let cannot_read = if form < FORM_5 {
-            self.raft.cannot_read(FORM_5)
+
+        let cannot_read = if format < FORMAT_5 {
+            self.raft.cannot_read(FORMAT_5)
         } else {
             Vec::new()
         };
@@ -113,6 +126,7 @@ impl Upkeep {
             }
             return;
         }
+
         match self.proposals.propose(Command::FirstKey(key.clone())).await {
             Ok((revision, Outcome::KeyPut(Ok(true)))) => {
                 tracing::info!(name = %key.name, revision, "the first key is valid from now on");
@@ -132,29 +146,35 @@ impl Upkeep {
     /// Ends expired bans and revocations.
     async fn end_expired(&self) {
         while self.leads() {
-            let over = over(&self.state.read(), clock::wall_ms());
-            let count = over.len();
-            let ended = join_all(
-                over.into_iter()
-                    .map(|command| end(&self.proposals, command)),
-            )
-            .await;
+            let expired = expiry_commands(&self.state.read(), clock::wall_ms());
+            let count = expired.len();
+            let are_decided = self.propose_removals(expired).await;
+
             // The next turn retries commands that were refused or whose outcome is unknown.
-            if count < AT_ONCE_MAX || !ended.into_iter().all(|done| done) {
+            if count < AT_ONCE_MAX || !are_decided {
                 break;
             }
         }
     }
 
-    /// Ends the sessions, bans and logouts of removed apps. `swept` has the apps and the time of
-    /// the last complete search.
-    async fn end_remains(&self, swept: &mut Option<(Apps, Instant)>) {
+    /// Proposes commands side by side. Returns whether the log decided all of them.
+    async fn propose_removals(&self, commands: Vec<Command>) -> bool {
+        let proposals = commands
+            .into_iter()
+            .map(|command| propose_removal(&self.proposals, command));
+        !join_all(proposals).await.contains(&false)
+    }
+
+    /// Ends the sessions, bans and logouts of removed apps.
+    async fn end_remains(&self, last_sweep: &mut Option<Sweep>) {
         let apps = self.state.read().apps().clone();
-        if swept.as_ref().is_some_and(|(known, at)| {
-            apps.changes_since(known).is_empty() && at.elapsed() < SWEEP_EVERY
-        }) {
+        if let Some(sweep) = last_sweep
+            && apps.changes_since(&sweep.apps).is_empty()
+            && sweep.finished.elapsed() < SWEEP_EVERY
+        {
             return;
         }
+
         while self.leads() {
             let commands: Vec<_> = self
                 .state
@@ -163,17 +183,14 @@ impl Upkeep {
                 .take(AT_ONCE_MAX)
                 .collect();
             if commands.is_empty() {
-                *swept = Some((apps, Instant::now()));
+                *last_sweep = Some(Sweep {
+                    apps,
+                    finished: Instant::now(),
+                });
                 return;
             }
-            if join_all(
-                commands
-                    .into_iter()
-                    .map(|command| end(&self.proposals, command)),
-            )
-            .await
-            .contains(&false)
-            {
+
+            if !self.propose_removals(commands).await {
                 return;
             }
         }
@@ -181,20 +198,17 @@ impl Upkeep {
 
     /// Removes the oldest names of former gateways, as soon as all members can read the command.
     async fn forget_gateways(&self) {
-        if !self.raft.cannot_read(FORM_7).is_empty() {
+        if !self.raft.cannot_read(FORMAT_7).is_empty() {
             return;
         }
+
         // A copy, because the first search in an old state may take long.
         let surplus = self.state.frozen().surplus_gateways();
         for names in surplus.chunks(NAMES_AT_ONCE_MAX) {
-            if !end(
-                &self.proposals,
-                Command::ForgetGateways {
-                    names: names.to_vec(),
-                },
-            )
-            .await
-            {
+            let command = Command::ForgetGateways {
+                names: names.to_vec(),
+            };
+            if !propose_removal(&self.proposals, command).await {
                 break;
             }
         }
@@ -204,9 +218,10 @@ impl Upkeep {
     async fn forget_audit(&self) {
         let keep_ms = clock::millis(self.audit_keep);
         while self.leads() {
-            let over = audit_over(&self.state.read(), clock::wall_ms().saturating_sub(keep_ms));
-            let Some(before) = over else { break };
-            if !end(&self.proposals, Command::ForgetAudit { before }).await {
+            let expired =
+                audit_cutoff(&self.state.read(), clock::wall_ms().saturating_sub(keep_ms));
+            let Some(before) = expired else { break };
+            if !propose_removal(&self.proposals, Command::ForgetAudit { before }).await {
                 break;
             }
         }
@@ -214,7 +229,7 @@ impl Upkeep {
 }
 
 /// Commands that end expired bans and then expired revocations, the earliest first.
-fn over(directory: &Directory, now_ms: u64) -> Vec<Command> {
+fn expiry_commands(directory: &Directory, now_ms: u64) -> Vec<Command> {
     let bans = directory
         .bans_by_end()
         .take_while(|banned| banned.ban.until_ms.is_some_and(|until| until <= now_ms));
@@ -222,6 +237,7 @@ fn over(directory: &Directory, now_ms: u64) -> Vec<Command> {
         user: Arc::clone(banned.user),
         made: Some(banned.made),
     });
+
     let revocations = directory
         .revocations_by_end()
         .take_while(|(.., until_ms)| *until_ms <= now_ms);
@@ -229,11 +245,12 @@ fn over(directory: &Directory, now_ms: u64) -> Vec<Command> {
         user: Arc::clone(user),
         made,
     });
+
     bans.chain(revocations).take(AT_ONCE_MAX).collect()
 }
 
 /// Revision before which audit records are old enough to be removed, if there are any.
-fn audit_over(directory: &Directory, until_ms: u64) -> Option<Revision> {
+fn audit_cutoff(directory: &Directory, until_ms: u64) -> Option<Revision> {
     let oldest = directory.audit_before(None).rev().take(AUDIT_AT_ONCE_MAX);
     let ((revision, _), _) = oldest
         .take_while(|(_, record)| record.at_ms < until_ms)
@@ -242,10 +259,10 @@ fn audit_over(directory: &Directory, until_ms: u64) -> Option<Revision> {
 }
 
 /// Proposes a command. Returns whether the log decided it.
-async fn end(proposals: &Proposals, command: Command) -> bool {
+async fn propose_removal(proposals: &Proposals, command: Command) -> bool {
     match proposals.propose(command.clone()).await {
         Ok((revision, Outcome::Unbanned(lifted))) => {
-            if let (true, Command::Unban { user, made }) = (lifted, command) {
+            if lifted && let Command::Unban { user, made } = command {
                 tracing::info!(%user, made, revision, "a ban is over; the user may connect again");
             }
             true
@@ -283,15 +300,15 @@ mod tests {
             request_id: "r".into(),
         };
         let mut directory = Directory::new();
-        assert_eq!(audit_over(&directory, u64::MAX), None);
+        assert_eq!(audit_cutoff(&directory, u64::MAX), None);
         let times = [(0..AUDIT_AT_ONCE_MAX as u64), 2000..2001, 2001..2002];
         for (revision, times) in (1..).zip(times) {
             let commands = vec![Command::RecordAudit(times.map(record).collect())];
             directory.apply(revision, &Entry { at_ms: 0, commands });
         }
-        let mut over = Vec::new();
-        while let Some(before) = audit_over(&directory, 2001) {
-            over.push(before);
+        let mut expired = Vec::new();
+        while let Some(before) = audit_cutoff(&directory, 2001) {
+            expired.push(before);
             directory.apply(
                 directory.revision() + 1,
                 &Entry {
@@ -301,7 +318,7 @@ mod tests {
             );
         }
         assert_eq!(
-            (over, directory.audit_before(None).count()),
+            (expired, directory.audit_before(None).count()),
             (vec![2, 3], 1)
         );
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::signature::{Signer, SigningKeys};
-use switchboard_directory::{Command, Directory, FORM_5, Secret};
+use switchboard_directory::{Command, Directory, FORMAT_5, Secret};
 use switchboard_runtime::clock;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
 use crate::leases::Leases;
-use crate::log::adoption::Adoption;
+use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::url_cipher::UrlCipher;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
@@ -50,7 +50,9 @@ impl WebhookSecrets {
     /// Secret to store in place of this one: encrypted with the cluster secret that is in use.
     /// `None` if it is so already, or can't be read.
     pub(crate) fn sealed(&self, secret: &Secret) -> Option<Secret> {
-        let (cluster, text) = (self.0.as_ref()?, secret.reveal());
+        let cluster = self.0.as_ref()?;
+        let text = secret.reveal();
+
         let keys = if is_sealed(text) {
             cluster
                 .open(PURPOSE, text)
@@ -68,6 +70,7 @@ impl WebhookSecrets {
         if !is_sealed(text) {
             return Signer::new(text).map_err(|_| UnusableSecret::Invalid);
         }
+
         let opened = self
             .0
             .as_ref()
@@ -84,37 +87,35 @@ impl WebhookSecrets {
     }
 
     /// Commands that encrypt the secrets of webhooks from the time before the cluster secret.
-    fn missing(&self, directory: &Directory) -> Vec<Command> {
-        let replace = |(id, secret): (_, &Secret)| {
-            Some(Command::SealWebhook {
-                id,
-                secret: self.sealed(secret)?,
-            })
-        };
+    fn seal_commands(&self, directory: &Directory) -> Vec<Command> {
         directory
             .webhooks()
-            .map(|(id, known)| (id, &known.webhook.secret))
-            .filter_map(replace)
+            .filter_map(|(id, known)| {
+                let secret = self.sealed(&known.webhook.secret)?;
+                Some(Command::SealWebhook { id, secret })
+            })
             .collect()
     }
 
     /// Encrypts all secrets and URLs with the cluster secret that is in use, while this node leads.
     /// Waits until no member runs an earlier release, which could not use them as the next leader.
-    pub(crate) async fn keep_sealed(self, adoption: Adoption, leases: Leases) {
-        let Adoption {
+    pub(crate) async fn keep_sealed(self, format_upgrade: FormatUpgrade, leases: Leases) {
+        let FormatUpgrade {
             raft,
             state,
             proposals,
-        } = &adoption;
+        } = &format_upgrade;
+
         loop {
             clock::tick(EVERY).await;
             if !self.can_seal()
                 || leases.table().leadership.is_none()
-                || !raft.cannot_read(FORM_5).is_empty()
+                || !raft.cannot_read(FORMAT_5).is_empty()
             {
                 continue;
             }
-            let mut commands = self.missing(&state.read());
+
+            let mut commands = self.seal_commands(&state.read());
             let seal = |(of, url): (_, &Arc<str>)| {
                 Some(Command::SealUrl {
                     of,
@@ -122,9 +123,10 @@ impl WebhookSecrets {
                 })
             };
             let urls: Vec<Command> = state.read().urls().filter_map(seal).collect();
-            if !urls.is_empty() && adoption.form_8().await {
+            if !urls.is_empty() && format_upgrade.ensure_format_8().await {
                 commands.extend(urls);
             }
+
             for command in commands {
                 // The next turn repeats a command that failed.
                 if let Err(error) = proposals.propose(command).await {
@@ -215,10 +217,10 @@ mod tests {
             directory.apply(revision, &Entry { at_ms: 1, commands });
         }
         let both = with(file.path(), &format!("{SECOND}\n{FIRST}"));
-        let commands = both.missing(&directory);
+        let commands = both.seal_commands(&directory);
         assert_eq!(commands.len(), 2);
         directory.apply(3, &Entry { at_ms: 1, commands });
-        assert!(both.missing(&directory).is_empty());
+        assert!(both.seal_commands(&directory).is_empty());
 
         let new = with(file.path(), SECOND);
         let signed = directory

@@ -53,7 +53,7 @@ pub(crate) struct NodeBackend {
     pub(crate) router: Router<NodeView, NoSockets>,
     pub(crate) pushes: PushTally,
     /// Queries to gateways.
-    pub(crate) asks: QueryLinks,
+    pub(crate) queries: QueryLinks,
     pub(crate) feeds: Arc<Feeds>,
     pub(crate) info: Info,
     pub(crate) started: Instant,
@@ -82,14 +82,12 @@ impl NodeBackend {
     /// Checks that this node has caught up since its start. Before that, it may lack keys, and
     /// have revoked ones.
     fn check_keys_are_known(&self) -> Result<(), String> {
-        match self.view.staleness() {
-            Some(_) => Ok(()),
-            None => Err(self
-                .readiness
-                .check()
-                .err()
-                .unwrap_or_else(|| String::from("this node is catching up"))),
+        if self.view.staleness().is_some() {
+            return Ok(());
         }
+
+        self.readiness.check()?;
+        Err(String::from("this node is catching up"))
     }
 }
 
@@ -120,6 +118,7 @@ impl Backend for NodeBackend {
             short,
         } = self.requests.raft.space();
         let dir = dir.display();
+
         short.then(|| {
             format!(
                 "{free} bytes are free in {dir}, {reserve} are kept free: new writes are refused"
@@ -137,9 +136,10 @@ impl Backend for NodeBackend {
     }
 
     fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>> {
-        self.readiness
-            .can_not_catch_up()
-            .then(|| self.requests.state.read().key(hash).cloned())?
+        if !self.readiness.can_not_catch_up() {
+            return None;
+        }
+        self.requests.state.read().key(hash).cloned()
     }
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
@@ -169,6 +169,7 @@ impl Backend for NodeBackend {
             if !matches!(result, Err(Failure::NotLeader { .. } | Failure::NoQuorum)) {
                 return result;
             }
+
             // If no leader is known, an election may be in progress, which the client waits for.
             match request {
                 DirectoryRequest::Change(change) => self.others.change(change).await,
@@ -215,6 +216,7 @@ impl Backend for NodeBackend {
                 .linearize()
                 .await
                 .map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
+
             self.feeds.hub.reached(self.view.revision()).await;
             self.feeds.open(request)
         })
@@ -251,14 +253,14 @@ impl Backend for NodeBackend {
         ask: GatewayAsk,
         within: Duration,
     ) -> BoxFuture<'a, Option<GatewayAnswer>> {
-        Box::pin(self.asks.ask_session(epoch, session, ask, within))
+        Box::pin(self.queries.ask_session(epoch, session, ask, within))
     }
 
     fn topics(
         &self,
         ask: TopicsRequest,
     ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
-        Box::pin(self.topics.most(ask))
+        Box::pin(self.topics.top_topics(ask))
     }
 
     fn hash(&self, ask: StateHashRequest) -> BoxFuture<'_, Result<StateHash, StateError>> {

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 /// Maximum concurrent backups. Each occupies the disk space of its snapshot until its reader is
 /// done.
-const AT_ONCE: usize = 2;
+const CONCURRENT_MAX: usize = 2;
 
 /// Service that takes snapshots and sends backups. Clones share the limit of concurrent backups.
 #[derive(Debug, Clone)]
@@ -23,7 +23,7 @@ impl Backups {
     pub(crate) fn new(raft: Raft) -> Self {
         Self {
             raft,
-            permits: Arc::new(Semaphore::new(AT_ONCE)),
+            permits: Arc::new(Semaphore::new(CONCURRENT_MAX)),
         }
     }
 
@@ -53,6 +53,7 @@ impl Backups {
         let permit = Arc::clone(&self.permits)
             .try_acquire_owned()
             .map_err(|_| StateError::Busy)?;
+
         let backup = self
             .raft
             .backup()
@@ -62,6 +63,7 @@ impl Backups {
         let bytes = backup
             .bytes()
             .map_err(|error| StateError::Unavailable(format!("the snapshot: {error}")))?;
+
         // When a reader disconnects, the parts are dropped, and the permit with them.
         let parts = backup.parts().map(move |part| {
             let _held = &permit;

@@ -22,7 +22,7 @@ const WAITING_MAX: usize = 8;
 pub(crate) struct Topics {
     pub(crate) state: Arc<ReplicatedDirectory>,
     waiting: Semaphore,
-    at_work: tokio::sync::Mutex<()>,
+    running: tokio::sync::Mutex<()>,
 }
 
 impl Topics {
@@ -30,20 +30,21 @@ impl Topics {
         Self {
             state,
             waiting: Semaphore::new(WAITING_MAX),
-            at_work: tokio::sync::Mutex::default(),
+            running: tokio::sync::Mutex::default(),
         }
     }
 
     /// Returns the topics with subscribers on the most gateways, as of a moment after the call.
-    pub(crate) async fn most(
+    pub(crate) async fn top_topics(
         &self,
-        ask: TopicsRequest,
+        request: TopicsRequest,
     ) -> Result<AtRevision<Vec<Topic>>, StateError> {
-        let _one_of_few = self.waiting.try_acquire().map_err(|_| StateError::Busy)?;
-        let _alone = self.at_work.lock().await;
+        let _permit = self.waiting.try_acquire().map_err(|_| StateError::Busy)?;
+        let _running = self.running.lock().await;
+
         let frozen = self.state.frozen();
         // The copy is dropped on that thread as well, which takes milliseconds.
-        let listed = threads::apart(move || most(&frozen, &ask)).await;
+        let listed = threads::apart(move || top_topics(&frozen, &request)).await;
         listed.map_err(|error| {
             StateError::Unavailable(format!("the topics could not be listed: {error}"))
         })
@@ -52,24 +53,27 @@ impl Topics {
 
 /// Lists topics with the most gateways first, then by name, and then the other topics in
 /// `ask.also`. Beside the copy, memory holds only as many topics as were requested.
-fn most(frozen: &Directory, ask: &TopicsRequest) -> AtRevision<Vec<Topic>> {
-    let mut most = BinaryHeap::with_capacity(ask.limit + 1);
-    for Topic { topic, sessions } in frozen
-        .topics(&ask.prefix)
-        .filter(|found| scope::has_prefix(&found.topic, &ask.prefix))
-    {
+fn top_topics(frozen: &Directory, request: &TopicsRequest) -> AtRevision<Vec<Topic>> {
+    let candidates = frozen
+        .topics(&request.prefix)
+        .filter(|found| scope::has_prefix(&found.topic, &request.prefix));
+
+    let mut heap = BinaryHeap::with_capacity(request.limit + 1);
+    for Topic { topic, sessions } in candidates {
         // The top of the heap is the last of the list: fewest gateways, then last by name.
-        most.push((Reverse(sessions.len()), topic, sessions));
-        if most.len() > ask.limit {
-            most.pop();
+        heap.push((Reverse(sessions.len()), topic, sessions));
+        if heap.len() > request.limit {
+            heap.pop();
         }
     }
-    let sorted = most.into_sorted_vec().into_iter();
+
+    let sorted = heap.into_sorted_vec().into_iter();
     let mut value: Vec<Topic> = sorted
         .map(|(_, topic, sessions)| Topic { topic, sessions })
         .collect();
+
     let listed: HashSet<Arc<str>> = value.iter().map(|topic| Arc::clone(&topic.topic)).collect();
-    for topic in ask.also.iter().filter(|topic| !listed.contains(*topic)) {
+    for topic in request.also.iter().filter(|topic| !listed.contains(*topic)) {
         let sessions = frozen.sessions_of(topic);
         if !sessions.is_empty() {
             value.push(Topic {
@@ -78,6 +82,7 @@ fn most(frozen: &Directory, ask: &TopicsRequest) -> AtRevision<Vec<Topic>> {
             });
         }
     }
+
     AtRevision {
         value,
         revision: frozen.revision(),
@@ -128,7 +133,7 @@ mod tests {
             );
         }
         let names = |prefix: &str, limit| {
-            let AtRevision { value, revision } = most(
+            let AtRevision { value, revision } = top_topics(
                 &directory,
                 &TopicsRequest {
                     prefix: prefix.to_owned(),

@@ -21,6 +21,7 @@ pub(super) fn check_reserve(space: &Space, bytes: u64) -> io::Result<()> {
     if space.free >= needed {
         return Ok(());
     }
+
     let why = format!(
         "the disk of {} has {} bytes free, and needs {needed} for a backup beside --disk-reserve",
         space.dir.display(),
@@ -41,16 +42,19 @@ pub(super) fn write(
         // The next snapshot needs as much space as the backup.
         check_reserve(&space, backup.bytes.saturating_mul(2))?;
     }
+
     let mut unsynced = 0;
     while let Some(part) = runtime.block_on(backup.parts.next()).transpose()? {
         // Two devices can share their free space, as subvolumes do.
         check_reserve(&raft.space(), 0)?;
         file.write_all(&part)?;
+
         unsynced += part.len();
         if unsynced >= SYNC_BYTES {
             file.sync_data()?;
             unsynced = 0;
         }
     }
+
     file.sync_all()
 }

@@ -55,6 +55,7 @@ impl BackupName {
             wall_ms: clock::wall_ms_of(parts.next()?)?,
             revision: parts.next()?.parse().ok()?,
         };
+
         (name.to_string() == text).then_some(name)
     }
 
@@ -90,8 +91,10 @@ fn files(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_type().is_ok_and(|kind| kind.is_file()) {
-            names.extend(entry.file_name().into_string());
+        if entry.file_type().is_ok_and(|kind| kind.is_file())
+            && let Ok(name) = entry.file_name().into_string()
+        {
+            names.push(name);
         }
     }
     Ok(names)
@@ -154,29 +157,30 @@ impl Folder {
     /// Creates the directory if needed, removes what crashes left, and lists the backups of this
     /// cluster. A missing parent is an error, because it may be a volume that is not mounted.
     pub(super) fn prepare(&self) -> io::Result<Vec<BackupName>> {
-        match DirBuilder::new().mode(0o700).create(&self.dir) {
-            Err(error) if !self.dir.is_dir() => return Err(error),
-            _ => {}
-        }
-        let (own, now_s) = (
-            partial_name(self.cluster_id, self.node),
-            clock::wall_ms() / 1000,
-        );
-        for name in files(&self.dir)?
-            .into_iter()
-            .filter(|name| is_partial(name))
+        if let Err(error) = DirBuilder::new().mode(0o700).create(&self.dir)
+            && !self.dir.is_dir()
         {
+            return Err(error);
+        }
+
+        let own = partial_name(self.cluster_id, self.node);
+        let now_s = clock::wall_ms() / 1000;
+        let is_abandoned =
+            |file: fs::Metadata| now_s.saturating_sub(file.mtime().unsigned_abs()) > ABANDONED_S;
+        for name in files(&self.dir)? {
+            if !is_partial(&name) {
+                continue;
+            }
+
             let path = self.dir.join(&name);
             if name == own {
                 remove(&path)?;
-            } else if path
-                .metadata()
-                .is_ok_and(|file| now_s.saturating_sub(file.mtime().unsigned_abs()) > ABANDONED_S)
-            {
+            } else if path.metadata().is_ok_and(is_abandoned) {
                 // The file of another user is no reason to omit a backup.
                 drop(remove(&path));
             }
         }
+
         self.backups()
     }
 
@@ -217,35 +221,34 @@ impl Folder {
         {
             return Ok(*other);
         }
+
         let path = self.dir.join(name.to_string());
         fs::rename(partial.path(), &path)?;
         drop(partial);
-        match File::open(&self.dir)?.sync_all() {
-            // Some network volumes can't sync a directory.
-            Err(error)
-                if !matches!(
-                    error.kind(),
-                    ErrorKind::InvalidInput | ErrorKind::Unsupported
-                ) =>
-            {
-                return Err(error);
-            }
-            _ => {
-                tracing::info!(file = ?path, revision = name.revision, "a scheduled backup is saved")
-            }
+
+        // Some network volumes can't sync a directory.
+        if let Err(error) = File::open(&self.dir)?.sync_all()
+            && !matches!(
+                error.kind(),
+                ErrorKind::InvalidInput | ErrorKind::Unsupported
+            )
+        {
+            return Err(error);
         }
+        tracing::info!(file = ?path, revision = name.revision, "a scheduled backup is saved");
+
         let old = others
             .iter()
             .filter(|other| **other != name)
             .skip(keep.saturating_sub(1));
         // One file that can't be removed does not keep the others.
-        let removals: Vec<_> = old
-            .map(|old| remove(&self.dir.join(old.to_string())))
-            .collect();
-        removals
-            .into_iter()
-            .collect::<io::Result<()>>()
-            .map(|()| name)
+        let mut first_error = None;
+        for old in old {
+            if let Err(error) = remove(&self.dir.join(old.to_string())) {
+                first_error.get_or_insert(error);
+            }
+        }
+        first_error.map_or(Ok(name), Err)
     }
 }
 
@@ -309,12 +312,14 @@ mod tests {
         ];
         let first = folder(&dir, 1);
         first.prepare().unwrap();
-        foreign
-            .iter()
-            .for_each(|name| fs::write(first.dir.join(name), "").unwrap());
+        for name in &foreign {
+            fs::write(first.dir.join(name), "").unwrap();
+        }
         fs::create_dir(first.dir.join(&own)).unwrap();
         // The id of the node changes on the way, as after lost volumes.
-        (1..=300).for_each(|nth| save(&folder(&dir, nth / 100), name(nth * HOUR_MS, nth), 3));
+        for nth in 1..=300 {
+            save(&folder(&dir, nth / 100), name(nth * HOUR_MS, nth), 3);
+        }
         assert_eq!(
             kept(&first),
             [300, 299, 298].map(|nth| name(nth * HOUR_MS, nth))
@@ -330,21 +335,20 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_ahead_neither_protects_old_backups_nor_removes_new_ones() {
-        let (dir, now) = (tempfile::tempdir().unwrap(), clock::wall_ms());
+        let dir = tempfile::tempdir().unwrap();
+        let now = clock::wall_ms();
         let folder = folder(&dir, 1);
-        let (ahead, corrected, idle, unset) = (
-            name(now + HOUR_MS, 5),
-            name(now - 9, 5),
-            name(now, 5),
-            name(1000, 6),
-        );
+        let ahead = name(now + HOUR_MS, 5);
+        let corrected = name(now - 9, 5);
+        let idle = name(now, 5);
+        let unset = name(1000, 6);
         assert_eq!(
             (ahead.age(now), corrected.age(now)),
             (None, Some(Duration::from_millis(9)))
         );
-        [ahead, corrected, idle]
-            .into_iter()
-            .for_each(|name| save(&folder, name, 2));
+        for name in [ahead, corrected, idle] {
+            save(&folder, name, 2);
+        }
         assert_eq!(kept(&folder), [idle, corrected]);
         save(&folder, unset, 2);
         assert_eq!(kept(&folder), [unset, idle]);
@@ -353,8 +357,10 @@ mod tests {
     #[test]
     fn of_two_nodes_that_write_at_once_the_first_one_publishes() {
         let dir = tempfile::tempdir().unwrap();
-        let (slow, fast) = (folder(&dir, 1), folder(&dir, 2));
-        let (found, (partial, _)) = (slow.prepare().unwrap(), slow.begin().unwrap());
+        let slow = folder(&dir, 1);
+        let fast = folder(&dir, 2);
+        let found = slow.prepare().unwrap();
+        let (partial, _) = slow.begin().unwrap();
         save(&fast, name(2000, 8), 1);
         assert!(partial.path().exists());
         assert_eq!(

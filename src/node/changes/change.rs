@@ -54,19 +54,16 @@ impl Change {
         });
         let frame = Lock::new(StoredFrame::Plain(framed::encode(&message).fitted()));
         let events = Arc::new(events_of(message));
-        let ends = ends.into_iter().map(RetainedSessionEnd::new).collect();
-        let (len, shared) = (events.len(), Lock::new(Arc::downgrade(&events)));
-        (
-            Arc::new(Self {
-                revision,
-                at_ms,
-                ends,
-                frame,
-                len,
-                events: shared,
-            }),
-            events,
-        )
+
+        let change = Self {
+            revision,
+            at_ms,
+            ends: ends.into_iter().map(RetainedSessionEnd::new).collect(),
+            frame,
+            len: events.len(),
+            events: Lock::new(Arc::downgrade(&events)),
+        };
+        (Arc::new(change), events)
     }
 
     /// Frame for watchers.
@@ -99,11 +96,13 @@ impl Change {
     /// Events, in order.
     pub(crate) fn events(&self) -> Arc<Vec<Event>> {
         let mut shared = self.events.lock();
-        shared.upgrade().unwrap_or_else(|| {
-            let events = Arc::new(events_of(self.frame().decoded()));
-            *shared = Arc::downgrade(&events);
-            events
-        })
+        if let Some(events) = shared.upgrade() {
+            return events;
+        }
+
+        let events = Arc::new(events_of(self.frame().decoded()));
+        *shared = Arc::downgrade(&events);
+        events
     }
 
     /// Details of an event that is the end of a session.
@@ -138,6 +137,7 @@ impl Change {
             StoredFrame::Plain(frame) => frame.len(),
             StoredFrame::Compressed(bytes) => bytes.len(),
         };
+
         fixed + frame + self.len * STEP_BYTES + self.ends.iter().map(closed).sum::<usize>()
     }
 }

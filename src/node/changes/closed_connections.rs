@@ -63,6 +63,7 @@ struct ClosedConnection {
 impl RetainedSessionEnd {
     pub(crate) fn new(end: SessionEnd) -> Self {
         let SessionEnd { n, epoch, frozen } = end;
+
         // Most sessions that end in an orderly way have nothing left: nothing to list, and no copy
         // to keep.
         let expected = frozen
@@ -71,6 +72,7 @@ impl RetainedSessionEnd {
             .map_or(0, |ended| ended.held.max(1));
         let listed = OnceCell::new_with((expected == 0).then(|| Arc::new(list(&frozen, epoch))));
         let frozen = (expected > 0).then(|| Arc::new(frozen));
+
         Self {
             event: n,
             epoch,
@@ -84,11 +86,14 @@ impl RetainedSessionEnd {
     ///
     /// # Errors
     /// If the process is about to end, or making the list panicked.
-    pub(crate) async fn closings(&self) -> Result<Arc<ClosedConnections>, JoinError> {
+    pub(crate) async fn closed_connections(&self) -> Result<Arc<ClosedConnections>, JoinError> {
         let listed = self.listed.get_or_try_init(async || {
-            let (frozen, epoch) = (self.frozen(), self.epoch);
+            let frozen = self.frozen();
+            let epoch = self.epoch;
             threads::apart(move || {
-                Arc::new(frozen.map_or_else(ClosedConnections::none, |frozen| list(&frozen, epoch)))
+                Arc::new(
+                    frozen.map_or_else(ClosedConnections::empty, |frozen| list(&frozen, epoch)),
+                )
             })
             .await
         });
@@ -138,14 +143,13 @@ impl RetainedSessionEnd {
 }
 
 impl ClosedConnections {
-    fn none() -> Self {
-        let (rows, topics) = (Box::default(), Box::default());
+    fn empty() -> Self {
         Self {
             epoch: 0,
             gateway: "".into(),
             reason: Reason::Closed,
-            rows,
-            topics,
+            rows: Box::default(),
+            topics: Box::default(),
             lines: 0,
             bytes: 0,
         }
@@ -166,54 +170,50 @@ impl ClosedConnections {
         self.lines
     }
 
-    /// User of a closed connection, and the number of feed lines before it.
-    pub(crate) fn row(&self, row: usize) -> (&Arc<str>, u32) {
-        (&self.rows[row].user, self.rows[row].lines_before)
+    /// User of a closed connection.
+    pub(crate) fn user(&self, row: usize) -> &str {
+        &self.rows[row].user
+    }
+
+    /// Number of feed lines before a closed connection.
+    pub(crate) fn lines_before(&self, row: usize) -> u32 {
+        self.rows[row].lines_before
     }
 
     /// Event of one connection or topic, as the state machine would have reported it.
     pub(crate) fn event(&self, row: usize) -> Event {
-        let Some(ClosedConnection {
-            user,
-            serial,
-            granted,
-            last,
-            ..
-        }) = self.rows.get(row)
-        else {
-            let (topic, gateway) = (
-                Arc::clone(&self.topics[row - self.rows.len()]),
-                Arc::clone(&self.gateway),
-            );
+        let Some(closed) = self.rows.get(row) else {
             return Event::TopicLeft {
-                topic,
+                topic: Arc::clone(&self.topics[row - self.rows.len()]),
                 epoch: self.epoch,
-                gateway,
+                gateway: Arc::clone(&self.gateway),
             };
         };
+
         Event::Closed {
             id: ConnectionId {
                 epoch: self.epoch,
-                serial: *serial,
+                serial: closed.serial,
             },
-            user: Arc::clone(user),
+            user: Arc::clone(&closed.user),
             gateway: Arc::clone(&self.gateway),
-            granted: *granted,
+            granted: closed.granted,
             reason: self.reason,
-            last: *last,
+            last: closed.last,
         }
     }
 }
 
 fn list(frozen: &Directory, epoch: Epoch) -> ClosedConnections {
-    let mut of = ClosedConnections {
+    let mut closed = ClosedConnections {
         epoch,
-        ..ClosedConnections::none()
+        ..ClosedConnections::empty()
     };
+
     let mut rows = Vec::new();
     for event in frozen.closed_by(epoch, None) {
-        let lines_before = of.lines;
-        of.lines += event_json::count(&event);
+        let lines_before = closed.lines;
+        closed.lines += event_json::count(&event);
         let Event::Closed {
             id,
             user,
@@ -225,8 +225,10 @@ fn list(frozen: &Directory, epoch: Epoch) -> ClosedConnections {
         else {
             continue;
         };
-        of.bytes += ROW_BYTES + user.len();
-        (of.gateway, of.reason) = (gateway, reason);
+
+        closed.bytes += ROW_BYTES + user.len();
+        closed.gateway = gateway;
+        closed.reason = reason;
         rows.push(ClosedConnection {
             user,
             serial: id.serial,
@@ -235,17 +237,19 @@ fn list(frozen: &Directory, epoch: Epoch) -> ClosedConnections {
             last,
         });
     }
-    of.rows = rows.into();
+    closed.rows = rows.into();
+
     let mut topics = Vec::new();
     for event in frozen.left_by(epoch, None) {
-        of.lines += event_json::count(&event);
+        closed.lines += event_json::count(&event);
         let Event::TopicLeft { topic, gateway, .. } = event else {
             continue;
         };
-        of.bytes += size_of::<Arc<str>>() + topic.len();
-        of.gateway = gateway;
+
+        closed.bytes += size_of::<Arc<str>>() + topic.len();
+        closed.gateway = gateway;
         topics.push(topic);
     }
-    of.topics = topics.into();
-    of
+    closed.topics = topics.into();
+    closed
 }

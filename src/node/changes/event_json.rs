@@ -59,7 +59,7 @@ pub(crate) fn count(event: &Event) -> u32 {
 /// follow separately.
 #[expect(clippy::too_many_lines, reason = "one arm for each variant")]
 pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Vec<EventLine<'a>> {
-    let of = |kind, gateway: &'a str, epoch| EventLine {
+    let of_gateway = |kind, gateway: &'a str, epoch| EventLine {
         kind,
         gateway: Some(gateway),
         epoch: Some(epoch),
@@ -71,7 +71,7 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
             user: Some(bare(user)),
             connection: Some(id.to_string()),
             granted: Some(granted),
-            ..of(kind, gateway, id.epoch)
+            ..of_gateway(kind, gateway, id.epoch)
         };
     let of_user = |kind, user: &'a str| EventLine {
         kind,
@@ -79,8 +79,11 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         at: Some(at),
         ..blank(revision)
     };
+
     match event {
-        Event::SessionOpened { epoch, session } => vec![of("gateway.up", &session.gateway, *epoch)],
+        Event::SessionOpened { epoch, session } => {
+            vec![of_gateway("gateway.up", &session.gateway, *epoch)]
+        }
         Event::SessionEnded {
             epoch,
             gateway,
@@ -88,7 +91,7 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         } => {
             vec![EventLine {
                 reason: Some(*reason),
-                ..of("gateway.down", gateway, *epoch)
+                ..of_gateway("gateway.down", gateway, *epoch)
             }]
         }
         Event::Opened {
@@ -100,8 +103,11 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
             let user = &connection.user;
             let device = Some(&*connection.device).filter(|device| !device.is_empty());
             let opened = of_connection("connection.opened", id, user, gateway, connection.granted);
+
             let mut lines = vec![EventLine { device, ..opened }];
-            lines.extend(first.then(|| of_user(ONLINE, user)));
+            if *first {
+                lines.push(of_user(ONLINE, user));
+            }
             lines
         }
         Event::Closed {
@@ -117,7 +123,9 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
                 reason: Some(*reason),
                 ..closed
             }];
-            lines.extend(last.then(|| of_user(OFFLINE, user)));
+            if *last {
+                lines.push(of_user(OFFLINE, user));
+            }
             lines
         }
         // Nothing has changed yet. The gateway's reaction is an event of its own.
@@ -136,7 +144,7 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         } => {
             vec![EventLine {
                 topic: Some(bare(topic)),
-                ..of("topic.joined", gateway, *epoch)
+                ..of_gateway("topic.joined", gateway, *epoch)
             }]
         }
         Event::TopicLeft {
@@ -146,7 +154,7 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         } => {
             vec![EventLine {
                 topic: Some(bare(topic)),
-                ..of("topic.left", gateway, *epoch)
+                ..of_gateway("topic.left", gateway, *epoch)
             }]
         }
         Event::Drained {

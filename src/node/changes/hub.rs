@@ -14,7 +14,7 @@ use super::change::Change;
 use super::closed_connections::RetainedSessionEnd;
 use super::event_json;
 use super::interests::Interests;
-use super::user_index::{EventIndex, EventPlace};
+use super::user_index::{EventIndex, EventPlace, UserEvent};
 
 /// Maximum changes that the publisher frees itself. The end of a large session can displace
 /// hundreds of thousands at once, and applying must not wait for that.
@@ -79,7 +79,7 @@ struct RetainedChanges {
     floor: Revision,
     events: usize,
     bytes: usize,
-    trail: EventIndex,
+    by_user: EventIndex,
     /// Changes with ends of sessions that are not listed and indexed yet.
     unsettled: VecDeque<Arc<Change>>,
     /// Revisions at which apps were created. Earlier changes belong to removed apps with these ids.
@@ -135,6 +135,7 @@ impl WatchHub {
         } else if !events.is_empty() {
             let (change, events) = Change::new(revision, at_ms, events, ends);
             let bytes = change.bytes();
+
             let mut held = self.held();
             held.index(&change, &events);
             held.events += change.len();
@@ -143,13 +144,15 @@ impl WatchHub {
                 held.unsettled.push_back(Arc::clone(&change));
                 self.work.notify_one();
             }
+
             held.changes.push_back(RetainedChange {
                 change: Arc::clone(&change),
                 bytes,
             });
             self.shrink(&mut held);
-            self.tell_unsettled(&held);
+            self.publish_unsettled(&held);
             drop(held);
+
             self.interests.route(&change, &events);
             if events
                 .iter()
@@ -159,6 +162,7 @@ impl WatchHub {
                     .send_modify(|oldest| *oldest = oldest.or(Some(revision)));
             }
         }
+
         self.advance(revision);
     }
 
@@ -166,7 +170,9 @@ impl WatchHub {
     /// large it is.
     fn shrink(&self, held: &mut RetainedChanges) {
         let Retention { events, bytes } = self.retention;
-        let (mut freed, mut later) = (0, Vec::new());
+        let mut freed = 0;
+        let mut later = Vec::new();
+
         while (held.events > events || held.bytes > bytes) && held.changes.len() > 1 {
             let RetainedChange { change, bytes } =
                 held.changes.pop_front().expect("there is more than one");
@@ -174,13 +180,15 @@ impl WatchHub {
             held.events -= change.len();
             held.bytes -= bytes;
             freed += 1;
+
             held.unsettled
                 .pop_front_if(|front| Arc::ptr_eq(front, &change));
             if !change.ends.is_empty() || freed > FREED_AT_ONCE {
                 later.push(change);
             }
         }
-        held.trail.trim(held.floor);
+
+        held.by_user.trim(held.floor);
         if !later.is_empty() {
             self.free_later(Garbage::Changes { _changes: later });
         }
@@ -198,12 +206,13 @@ impl WatchHub {
             let mut held = self.held();
             let former =
                 std::mem::replace(&mut *held, RetainedChanges::new(revision, self.retention));
-            self.tell_unsettled(&held);
+            self.publish_unsettled(&held);
             former
         };
         self.free_later(Garbage::All {
             _held: Box::new(former),
         });
+
         self.applied.send_modify(|position| {
             *position = Position {
                 applied: revision,
@@ -236,6 +245,7 @@ impl WatchHub {
         if cursor < held.floor {
             return Err(CompactedError { floor: held.floor });
         }
+
         let start = held
             .changes
             .partition_point(|kept| kept.change.revision <= cursor);
@@ -257,6 +267,7 @@ impl WatchHub {
         let Some(last) = until.checked_sub(1).map(|last| &held.changes[last].change) else {
             return revision;
         };
+
         let from_ms = last.at_ms.saturating_sub(age_ms);
         let first = held
             .changes
@@ -336,10 +347,11 @@ impl WatchHub {
     /// Places of the retained events about a user, in order.
     pub(crate) async fn places(&self, user: &str) -> Vec<EventPlace> {
         let mut places = Vec::new();
-        let mut walk = self.held().trail.begin_walk(user);
-        while self.held().trail.walk(&mut walk, SLICE, &mut places) {
+        let mut walk = self.held().by_user.begin_walk(user);
+        while self.held().by_user.walk(&mut walk, SLICE, &mut places) {
             tokio::task::yield_now().await;
         }
+
         places.sort_unstable();
         places
     }
@@ -371,8 +383,9 @@ impl WatchHub {
         loop {
             let next = self.held().unsettled.front().cloned();
             let Some(change) = next else { break };
+
             for end in &change.ends {
-                let listed = end.closings().await?;
+                let listed = end.closed_connections().await?;
                 for from in (0..listed.connections()).step_by(SLICE) {
                     let rows = from..listed.connections().min(from + SLICE);
                     if !self.held().index_rows(&change, end.event, rows) {
@@ -383,6 +396,7 @@ impl WatchHub {
             }
             self.settled_one(&change);
         }
+
         let dropped = std::mem::take(&mut *self.dropped());
         if dropped.is_empty() {
             Ok(())
@@ -396,6 +410,7 @@ impl WatchHub {
         // An installed snapshot may have emptied the queue.
         held.unsettled
             .pop_front_if(|front| Arc::ptr_eq(front, change));
+
         // From now on the index knows everything that the copies knew.
         self.free_later(Garbage::Frozen {
             _copies: change
@@ -404,20 +419,21 @@ impl WatchHub {
                 .filter_map(RetainedSessionEnd::release)
                 .collect(),
         });
+
         if let Some(at) = held.position(change.revision) {
             held.recount(at);
         }
         self.shrink(&mut held);
-        self.tell_unsettled(&held);
+        self.publish_unsettled(&held);
     }
 
-    fn tell_unsettled(&self, held: &RetainedChanges) {
+    fn publish_unsettled(&self, held: &RetainedChanges) {
         let oldest = held
             .unsettled
             .front()
             .map_or(Revision::MAX, |change| change.revision);
         self.unsettled
-            .send_if_modified(|told| std::mem::replace(told, oldest) != oldest);
+            .send_if_modified(|published| std::mem::replace(published, oldest) != oldest);
     }
 
     fn free_later(&self, dropped: Garbage) {
@@ -447,7 +463,7 @@ impl RetainedChanges {
             floor,
             events: 0,
             bytes: 0,
-            trail: EventIndex::new(retention.events),
+            by_user: EventIndex::new(retention.events),
             unsettled: VecDeque::new(),
             app_starts: BTreeMap::new(),
         }
@@ -467,12 +483,16 @@ impl RetainedChanges {
             event: 0,
             row: None,
         };
-        self.trail.add(
+        self.by_user.add(
             first,
-            events
-                .iter()
-                .map(|event| Some((&**event.user()?, event_json::is_close(event)))),
+            events.iter().map(|event| {
+                Some(UserEvent {
+                    user: event.user()?,
+                    is_close: event_json::is_close(event),
+                })
+            }),
         );
+
         self.decoded_events += events.len();
         while self.decoded_events > DECODED_MAX
             && let Some((revision, events)) = self.decoded.pop_front()
@@ -489,8 +509,10 @@ impl RetainedChanges {
 
     /// Counts the bytes of the change at this position anew.
     fn recount(&mut self, at: usize) {
-        let bytes = self.changes[at].change.bytes();
-        self.bytes = self.bytes - std::mem::replace(&mut self.changes[at].bytes, bytes) + bytes;
+        let retained = &mut self.changes[at];
+        self.bytes -= retained.bytes;
+        retained.bytes = retained.change.bytes();
+        self.bytes += retained.bytes;
     }
 
     /// Indexes some of the connections that the end of a session closed. Returns `false` if the
@@ -502,6 +524,7 @@ impl RetainedChanges {
         if change.revision <= self.floor {
             return false;
         }
+
         let narrow = |number: usize| {
             u32::try_from(number).expect("an entry changes far less than 2^32 connections")
         };
@@ -510,8 +533,13 @@ impl RetainedChanges {
             event: narrow(event),
             row: Some(narrow(rows.start)),
         };
-        self.trail
-            .add(first, rows.map(|row| Some((&**listed.row(row).0, true))));
+        let closes = rows.map(|row| {
+            Some(UserEvent {
+                user: listed.user(row),
+                is_close: true,
+            })
+        });
+        self.by_user.add(first, closes);
         true
     }
 
@@ -523,10 +551,13 @@ impl RetainedChanges {
             .rev()
             .find(in_end)
             .map(|change| change.revision);
-        let revision = self.trail.closed(user).max(unsettled)?;
-        let at = self
-            .position(revision)
-            .filter(|_| revision > self.start_of(scope::app_of(user)))?;
+
+        let revision = self.by_user.closed(user).max(unsettled)?;
+        if revision <= self.start_of(scope::app_of(user)) {
+            return None;
+        }
+
+        let at = self.position(revision)?;
         Some(self.changes[at].change.at_ms)
     }
 
@@ -569,7 +600,8 @@ mod tests {
         };
         let events: Vec<Event> = (0..DECODED_MAX).map(joined).collect();
         hub.publish(1, 0, events.clone(), Vec::new());
-        let (change, bytes) = (hub.change(1).unwrap(), hub.retained().bytes);
+        let change = hub.change(1).unwrap();
+        let bytes = hub.retained().bytes;
         let frame = change.frame();
         publish(&hub, 2);
         assert!(

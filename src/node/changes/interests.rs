@@ -74,14 +74,13 @@ impl RoutedChange {
         let Some(events) = self.events else {
             return self.change.frame();
         };
-        framed::encode(
-            &WatchFrame::Events {
-                revision: self.change.revision,
-                at_ms: self.change.at_ms,
-                events,
-            }
-            .into(),
-        )
+
+        let frame = WatchFrame::Events {
+            revision: self.change.revision,
+            at_ms: self.change.at_ms,
+            events,
+        };
+        framed::encode(&frame.into())
     }
 
     fn len(&self) -> usize {
@@ -102,7 +101,7 @@ fn gateway_of(event: &Event) -> Option<&str> {
         | Event::MetaChanged { gateway, .. }
         | Event::TopicJoined { gateway, .. }
         | Event::TopicLeft { gateway, .. } => Some(gateway),
-        // Any gateway may carry the stream of the connection's session.
+        // Any gateway may carry the session stream of the connection.
         Event::ReleaseAsked { .. } => None,
         Event::SessionOpened { .. }
         | Event::SessionEnded { .. }
@@ -126,58 +125,50 @@ impl Interests {
         if inboxes.is_empty() {
             return;
         }
+
         // A shared frame costs less than a copy of most events for each watcher.
-        if 2 * events
-            .iter()
-            .filter(|event| gateway_of(event).is_none())
-            .count()
-            >= events.len()
-        {
-            return inboxes
-                .values_mut()
-                .for_each(|inbox| inbox.add(change, None));
+        let for_all = events.iter().filter(|event| gateway_of(event).is_none());
+        if 2 * for_all.count() >= events.len() {
+            for inbox in inboxes.values_mut() {
+                inbox.add(change, None);
+            }
+            return;
         }
+
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
         for (position, event) in events.iter().enumerate() {
             let Some(gateway) = gateway_of(event) else {
                 wanted.extend(inboxes.keys().map(|id| (*id, position)));
                 continue;
             };
+
             let topic = event.topic();
             if topic.is_some() {
                 wanted.extend(of_all_topics.iter().map(|id| (*id, position)));
             }
-            let hash = self.hashing.hash_one(
-                topic
-                    .as_ref()
-                    .or_else(|| event.user())
-                    .map_or("", |name| name),
-            );
+
+            let name = topic.as_ref().or_else(|| event.user());
+            let hash = self.hashing.hash_one(name.map_or("", |name| name));
             let keepers = by_name
                 .range((hash, 0)..=(hash, WatcherId::MAX))
                 .map(|(_, id)| id);
-            wanted.extend(
-                by_gateway
-                    .get(gateway)
-                    .into_iter()
-                    .flatten()
-                    .chain(keepers)
-                    .map(|id| (*id, position)),
-            );
+            let of_gateway = by_gateway.get(gateway).into_iter().flatten();
+            wanted.extend(of_gateway.chain(keepers).map(|id| (*id, position)));
         }
         wanted.sort_unstable();
         wanted.dedup();
-        for of_one in wanted.chunk_by(|one, next| one.0 == next.0) {
-            let Some(inbox) = inboxes.get_mut(&of_one[0].0) else {
+
+        for of_watcher in wanted.chunk_by(|one, next| one.0 == next.0) {
+            let Some(inbox) = inboxes.get_mut(&of_watcher[0].0) else {
                 continue;
             };
             let part = || {
-                of_one
+                of_watcher
                     .iter()
                     .map(|(_, position)| events[*position].clone())
                     .collect()
             };
-            inbox.add(change, (of_one.len() < events.len()).then(part));
+            inbox.add(change, (of_watcher.len() < events.len()).then(part));
         }
     }
 
@@ -194,11 +185,9 @@ impl Interests {
 
     /// Wakes all watchers with a filter.
     pub(crate) fn wake_all(&self) {
-        self.routes
-            .lock()
-            .inboxes
-            .values()
-            .for_each(|inbox| inbox.wake.notify_one());
+        for inbox in self.routes.lock().inboxes.values() {
+            inbox.wake.notify_one();
+        }
     }
 }
 
@@ -210,8 +199,10 @@ impl Inbox {
         };
         self.events += routed.len();
         self.changes.push_back(routed);
+
         if self.events > INBOX_EVENTS_MAX.get() {
-            (self.from, self.events) = (change.revision, 0);
+            self.from = change.revision;
+            self.events = 0;
             self.changes.clear();
         }
         self.wake.notify_one();
@@ -221,7 +212,7 @@ impl Inbox {
 /// Filter of one watcher.
 #[derive(Debug)]
 pub(crate) struct Interest {
-    of: Arc<Interests>,
+    interests: Arc<Interests>,
     id: WatcherId,
     /// Name of the watcher's gateway, while the filter applies.
     gateway: Option<Arc<str>>,
@@ -233,15 +224,15 @@ pub(crate) struct Interest {
 
 impl Interest {
     /// Creates a filter that does not apply yet. It covers topics if the watcher asks for them.
-    pub(crate) fn new(of: &Arc<Interests>, asks_for_topics: bool) -> Self {
-        let mut routes = of.routes.lock();
+    pub(crate) fn new(interests: &Arc<Interests>, asks_for_topics: bool) -> Self {
+        let mut routes = interests.routes.lock();
         routes.next_id += 1;
-        let (id, kept) = (routes.next_id, BTreeMap::new());
+
         Self {
-            of: Arc::clone(of),
-            id,
+            interests: Arc::clone(interests),
+            id: routes.next_id,
             gateway: None,
-            kept,
+            kept: BTreeMap::new(),
             asks_for_topics,
             wake: Arc::default(),
         }
@@ -253,7 +244,7 @@ impl Interest {
 
     /// Applies the filter to later changes, for the watcher of a gateway. `None` ends the filter.
     pub(crate) fn filter(&mut self, gateway: Option<Arc<str>>) {
-        let routes = &mut *self.of.routes.lock();
+        let routes = &mut *self.interests.routes.lock();
         if let Some(former) = std::mem::replace(&mut self.gateway, gateway) {
             routes.inboxes.remove(&self.id);
             routes.of_all_topics.remove(&self.id);
@@ -263,6 +254,7 @@ impl Interest {
                 routes.by_gateway.remove(&former);
             }
         }
+
         if let Some(gateway) = &self.gateway {
             let wake = Arc::clone(&self.wake);
             routes.inboxes.insert(
@@ -279,17 +271,17 @@ impl Interest {
                 .entry(Arc::clone(gateway))
                 .or_default()
                 .push(self.id);
-            routes
-                .of_all_topics
-                .extend((!self.asks_for_topics).then_some(self.id));
+            if !self.asks_for_topics {
+                routes.of_all_topics.insert(self.id);
+            }
         }
     }
 
     /// Keeps users or topics once more.
     pub(crate) fn keep<'a>(&mut self, names: impl IntoIterator<Item = &'a Arc<str>>) {
-        let by_name = &mut self.of.routes.lock().by_name;
+        let by_name = &mut self.interests.routes.lock().by_name;
         for name in names {
-            let hash = self.of.hashing.hash_one(&**name);
+            let hash = self.interests.hashing.hash_one(&**name);
             *self.kept.entry(hash).or_default() += 1;
             by_name.insert((hash, self.id));
         }
@@ -297,8 +289,11 @@ impl Interest {
 
     /// Keeps users or topics once less.
     pub(crate) fn forget(&mut self, names: &[Arc<str>]) {
-        let by_name = &mut self.of.routes.lock().by_name;
-        for hash in names.iter().map(|name| self.of.hashing.hash_one(&**name)) {
+        let by_name = &mut self.interests.routes.lock().by_name;
+        for hash in names
+            .iter()
+            .map(|name| self.interests.hashing.hash_one(&**name))
+        {
             match self.kept.get_mut(&hash) {
                 Some(count @ 2..) => *count -= 1,
                 _ => {
@@ -316,11 +311,12 @@ impl Interest {
         cursor: Revision,
         until: Revision,
     ) -> Result<Vec<RoutedChange>, Revision> {
-        let inboxes = &mut self.of.routes.lock().inboxes;
+        let inboxes = &mut self.interests.routes.lock().inboxes;
         let inbox = inboxes.get_mut(&self.id).ok_or(until)?;
         if cursor < inbox.from {
             return Err(inbox.from.min(until));
         }
+
         let count = inbox
             .changes
             .partition_point(|routed| routed.revision() <= until);
@@ -337,8 +333,11 @@ impl Interest {
 
     /// Forgets some names. Returns whether any are left.
     pub(crate) fn forget_some(&mut self) -> bool {
-        let by_name = &mut self.of.routes.lock().by_name;
-        for (hash, _) in std::iter::from_fn(|| self.kept.pop_first()).take(SLICE) {
+        let by_name = &mut self.interests.routes.lock().by_name;
+        for _ in 0..SLICE {
+            let Some((hash, _)) = self.kept.pop_first() else {
+                break;
+            };
             by_name.remove(&(hash, self.id));
         }
         !self.kept.is_empty()

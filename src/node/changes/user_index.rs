@@ -33,6 +33,14 @@ pub(crate) struct EventPlace {
     pub(crate) row: Option<u32>,
 }
 
+/// Facts of an event about a user, as far as the index needs them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UserEvent<'a> {
+    pub(super) user: &'a str,
+    /// Whether the event closes a connection.
+    pub(super) is_close: bool,
+}
+
 /// Index of events by user. Steps are numbered from 1.
 #[derive(Debug)]
 pub(super) struct EventIndex {
@@ -73,40 +81,39 @@ pub(super) struct Walk {
 impl EventIndex {
     /// Creates an index for about this many events.
     pub(super) fn new(events: usize) -> Self {
-        let buckets = vec![
-            0;
-            (events / EVENTS_PER_BUCKET)
-                .clamp(1, BUCKETS_MAX)
-                .next_power_of_two()
-        ];
+        let buckets = (events / EVENTS_PER_BUCKET).clamp(1, BUCKETS_MAX);
         Self {
             key: random::number(),
-            buckets,
+            buckets: vec![0; buckets.next_power_of_two()],
             steps: VecDeque::new(),
             runs: VecDeque::new(),
             first: 1,
         }
     }
 
-    /// Adds consecutive events or rows from `place` on: the user of each, if any, and whether it
-    /// closes a connection. Events come in order; rows come when they are listed.
+    /// Adds consecutive events or rows from `place` on, with `None` for those without a user.
+    /// Events come in order; rows come when they are listed.
     pub(super) fn add<'a>(
         &mut self,
         place: EventPlace,
-        users: impl Iterator<Item = Option<(&'a str, bool)>>,
+        events: impl Iterator<Item = Option<UserEvent<'a>>>,
     ) {
         let number = self.first + self.steps.len() as u64;
         self.runs.push_back(Run { number, place });
+
         let from = self.steps.len();
-        for user in users {
-            let tag = user.map_or(0, |(user, is_close)| {
-                self.hash(user) | if is_close { CLOSE } else { 0 }
-            });
+        for event in events {
+            let tag = match event {
+                Some(event) if event.is_close => self.hash(event.user) | CLOSE,
+                Some(event) => self.hash(event.user),
+                None => 0,
+            };
             self.steps.push_back(Step {
                 tag,
                 back: u32::MAX,
             });
         }
+
         // In a loop of their own, the reads of the buckets do not wait for each other.
         let mask = self.buckets.len() - 1;
         for (number, step) in (number..)
@@ -120,11 +127,12 @@ impl EventIndex {
 
     /// Removes the oldest steps up to revision `floor`.
     pub(super) fn trim(&mut self, floor: Revision) {
-        while self
-            .runs
-            .pop_front_if(|run| run.place.revision <= floor)
-            .is_some()
-        {}
+        while let Some(run) = self.runs.front()
+            && run.place.revision <= floor
+        {
+            self.runs.pop_front();
+        }
+
         let count = self
             .runs
             .front()
@@ -135,7 +143,8 @@ impl EventIndex {
 
     /// Revision of the latest recorded close of a user's connection.
     pub(super) fn closed(&self, user: &str) -> Option<Revision> {
-        let (mut walk, mut latest) = (self.begin_walk(user), None);
+        let mut walk = self.begin_walk(user);
+        let mut latest = None;
         while let Some((number, tag)) = self.step(&mut walk) {
             if tag == walk.hash | CLOSE {
                 let place = self.place(number);
@@ -163,16 +172,18 @@ impl EventIndex {
             let Some((number, tag)) = self.step(walk) else {
                 return false;
             };
-            places.extend((tag & !CLOSE == walk.hash).then(|| self.place(number)));
+            if tag & !CLOSE == walk.hash {
+                places.push(self.place(number));
+            }
         }
         true
     }
 
     /// Number and tag of the next step of a bucket.
     fn step(&self, walk: &mut Walk) -> Option<(u64, u64)> {
-        let step = self
-            .steps
-            .get(usize::try_from(walk.next.checked_sub(self.first)?).ok()?)?;
+        let index = usize::try_from(walk.next.checked_sub(self.first)?).ok()?;
+        let step = self.steps.get(index)?;
+
         let number = walk.next;
         walk.next = number.saturating_sub(step.back.into());
         Some((number, step.tag))
@@ -184,6 +195,7 @@ impl EventIndex {
             place,
         } = self.runs[self.runs.partition_point(|run| run.number <= number) - 1];
         let offset = (number - first) as u32;
+
         match place.row {
             Some(row) => EventPlace {
                 row: Some(row + offset),
@@ -208,20 +220,25 @@ impl EventIndex {
 mod tests {
     use super::*;
 
-    fn revisions(trail: &EventIndex, user: &str) -> Vec<Revision> {
-        let (mut walk, mut places) = (trail.begin_walk(user), Vec::new());
-        while trail.walk(&mut walk, 2, &mut places) {}
+    fn event(user: &str, is_close: bool) -> Option<UserEvent<'_>> {
+        Some(UserEvent { user, is_close })
+    }
+
+    fn revisions(by_user: &EventIndex, user: &str) -> Vec<Revision> {
+        let mut walk = by_user.begin_walk(user);
+        let mut places = Vec::new();
+        while by_user.walk(&mut walk, 2, &mut places) {}
         places.iter().map(|place| place.revision).collect()
     }
 
     #[test]
     fn every_user_has_a_trail_of_what_is_retained() {
         // All users share one bucket.
-        let mut trail = EventIndex::new(1);
+        let mut by_user = EventIndex::new(1);
         for revision in 1..=9 {
             let user = if revision % 3 == 0 { "b" } else { "a" };
-            let events = [None, Some((user, revision % 4 == 0))];
-            trail.add(
+            let events = [None, event(user, revision % 4 == 0)];
+            by_user.add(
                 EventPlace {
                     revision,
                     event: 0,
@@ -230,24 +247,31 @@ mod tests {
                 events.into_iter(),
             );
         }
-        assert_eq!(revisions(&trail, "a"), [8, 7, 5, 4, 2, 1]);
-        assert_eq!(revisions(&trail, "b"), [9, 6, 3]);
+        assert_eq!(revisions(&by_user, "a"), [8, 7, 5, 4, 2, 1]);
+        assert_eq!(revisions(&by_user, "b"), [9, 6, 3]);
         assert_eq!(
-            (trail.closed("a"), trail.closed("b"), trail.closed("c")),
+            (
+                by_user.closed("a"),
+                by_user.closed("b"),
+                by_user.closed("c")
+            ),
             (Some(8), None, None)
         );
         // Connections that are listed late are older than the changes before them.
-        trail.add(
+        by_user.add(
             EventPlace {
                 revision: 5,
                 event: 0,
                 row: Some(3),
             },
-            [Some(("b", true)), Some(("a", true))].into_iter(),
+            [event("b", true), event("a", true)].into_iter(),
         );
-        assert_eq!((trail.closed("a"), trail.closed("b")), (Some(8), Some(5)));
+        assert_eq!(
+            (by_user.closed("a"), by_user.closed("b")),
+            (Some(8), Some(5))
+        );
         let mut places = Vec::new();
-        trail.walk(&mut trail.begin_walk("a"), 4, &mut places);
+        by_user.walk(&mut by_user.begin_walk("a"), 4, &mut places);
         let expected = [(5, 0, Some(4)), (8, 1, None)].map(|(revision, event, row)| EventPlace {
             revision,
             event,
@@ -255,14 +279,16 @@ mod tests {
         });
         assert_eq!(places, expected);
 
-        trail.trim(6);
+        by_user.trim(6);
         assert_eq!(
-            (revisions(&trail, "a"), revisions(&trail, "b")),
+            (revisions(&by_user, "a"), revisions(&by_user, "b")),
             (vec![5, 8, 7], vec![5, 9])
         );
-        trail.trim(9);
+        by_user.trim(9);
         assert!(
-            trail.runs.is_empty() && trail.steps.is_empty() && revisions(&trail, "a").is_empty()
+            by_user.runs.is_empty()
+                && by_user.steps.is_empty()
+                && revisions(&by_user, "a").is_empty()
         );
     }
 }

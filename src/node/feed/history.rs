@@ -25,7 +25,8 @@ const SLICE: usize = 128;
 pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> History {
     hub.settled(revision).await;
     let mut places = hub.places(user).await;
-    let cut = newest(&mut places);
+    let cut = keep_newest(&mut places);
+
     let mut found = Vec::new();
     let mut change: Option<(Arc<Change>, Arc<Vec<Event>>)> = None;
     for (index, place) in places.iter().enumerate() {
@@ -39,13 +40,15 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
                 .change(place.revision)
                 .map(|change| (Arc::clone(&change), change.events()));
         }
+
         if let Some((change, events)) = &change {
-            lines_of(change, events, user, place, &mut found);
+            append_lines(change, events, user, place, &mut found);
         }
         if index % SLICE == SLICE - 1 {
             tokio::task::yield_now().await;
         }
     }
+
     // Changes that were dropped meanwhile are left out in whole revisions, so that the history has
     // no gaps.
     let oldest_revision = cut.max(hub.floor());
@@ -58,14 +61,12 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
 }
 
 /// Keeps the newest places, in whole revisions. Returns the newest revision that is left out, or 0.
-fn newest(places: &mut Vec<EventPlace>) -> Revision {
-    let Some(excess) = places
-        .len()
-        .checked_sub(CHANGES_MAX)
-        .filter(|excess| *excess > 0)
-    else {
+fn keep_newest(places: &mut Vec<EventPlace>) -> Revision {
+    let excess = places.len().saturating_sub(CHANGES_MAX);
+    if excess == 0 {
         return 0;
-    };
+    }
+
     let first = places[excess].revision;
     let from = places.partition_point(|place| place.revision < first);
     places
@@ -74,7 +75,7 @@ fn newest(places: &mut Vec<EventPlace>) -> Revision {
         .map_or(0, |last| last.revision)
 }
 
-fn lines_of(
+fn append_lines(
     change: &Change,
     events: &[Event],
     user: &str,
@@ -84,13 +85,12 @@ fn lines_of(
     let at = clock::rfc3339(change.at_ms);
     let event = place.event as usize;
     let before = change.number(&events[..event]);
-    let listed = place.row.and_then(|row| {
-        Some((
-            change.end(event).and_then(RetainedSessionEnd::listed)?,
-            row as usize,
-        ))
+
+    let closed = place.row.and_then(|row| {
+        let listed = change.end(event).and_then(RetainedSessionEnd::listed)?;
+        let row = row as usize;
+        Some((listed.event(row), listed.lines_before(row)))
     });
-    let closed = listed.map(|(listed, row)| (listed.event(row), listed.row(row).1));
     let (event, first) = match &closed {
         // The line about the end of the session comes first.
         Some((closed, rows_before)) => (
@@ -99,15 +99,15 @@ fn lines_of(
         ),
         None => (&events[event], before),
     };
+
     // The index knows users by their hashes.
     if event.user().is_none_or(|named| **named != *user) {
         return;
     }
+
     let lines = event_json::lines(event, change.revision, &at);
-    found.extend((first..).zip(lines).map(|(n, line)| {
-        (
-            change.revision,
-            event_json::encode(&EventLine { n: Some(n), ..line }),
-        )
-    }));
+    for (n, line) in (first..).zip(lines) {
+        let json = event_json::encode(&EventLine { n: Some(n), ..line });
+        found.push((change.revision, json));
+    }
 }

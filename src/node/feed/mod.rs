@@ -37,7 +37,7 @@ use offline_grace::{Absence, Absences};
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// Changes read from the hub at a time.
-const GATHER: usize = 64;
+const CHANGES_PER_READ: usize = 64;
 
 /// Connections of an ended session that are shown at a time.
 const SLICE: usize = 256;
@@ -61,12 +61,12 @@ pub(super) struct FeedEntry {
     /// Place of the change; `None` for a progress line.
     pub(super) place: Option<FeedPlace>,
     /// Place of the first `user.offline` line that still waits for the grace.
-    pub(super) waits: Option<FeedPlace>,
+    pub(super) first_waiting: Option<FeedPlace>,
 }
 
 /// State of one feed.
 struct FeedReader {
-    of: Arc<Feeds>,
+    feeds: Arc<Feeds>,
     request: FeedRequest,
     /// Revision up to which everything was read.
     cursor: Revision,
@@ -74,7 +74,7 @@ struct FeedReader {
     skip: Mark,
     absences: Absences,
     /// Whether lines contain the mark to resume after, because revision and number are not enough.
-    tells_marks: bool,
+    includes_marks: bool,
     position: watch::Receiver<Position>,
     restarts: u64,
     /// Start of the reader's app, when the reader began.
@@ -82,8 +82,10 @@ struct FeedReader {
     changes: VecDeque<Arc<Change>>,
     expanding: Option<Expansion>,
     ready: VecDeque<FeedEntry>,
-    /// Time of the latest line, and the revision of its mark.
-    said: (Instant, Revision),
+    /// Time of the latest line.
+    last_line_at: Instant,
+    /// Revision of the latest line's mark.
+    last_line_revision: Revision,
     lag: Histogram,
     _watching: WatchGauge,
 }
@@ -103,7 +105,7 @@ struct Expansion {
 impl Feeds {
     /// Opens a feed. A linearizable read must have covered the requested mark.
     pub(super) fn open(self: &Arc<Self>, request: FeedRequest) -> Result<Feed, FeedError> {
-        Ok(self.read(request, true)?.map(|shown| shown.item).boxed())
+        Ok(self.read(request, true)?.map(|entry| entry.item).boxed())
     }
 
     /// Opens a feed that gives the user and the place of each line. Its lines contain no marks, so
@@ -118,12 +120,13 @@ impl Feeds {
     fn read(
         self: &Arc<Self>,
         request: FeedRequest,
-        tells_marks: bool,
+        includes_marks: bool,
     ) -> Result<BoxStream<'static, FeedEntry>, FeedError> {
         let position = self.hub.follow();
         let Position { applied, restarts } = *position.borrow();
         let skip = request.from.unwrap_or((applied, None));
         let floor = self.hub.floor();
+
         if skip.0 > applied {
             return Err(FeedError::Ahead {
                 asked: skip.0,
@@ -131,13 +134,15 @@ impl Feeds {
                 oldest: floor,
             });
         }
+
         let cursor = before(self.first_absence(&request, skip)).min(before(skip));
         if cursor < floor {
             return Err(FeedError::Compacted { oldest: floor });
         }
+
         let reader = FeedReader {
-            of: Arc::clone(self),
-            tells_marks: tells_marks && !request.offline_after.is_zero(),
+            feeds: Arc::clone(self),
+            includes_marks: includes_marks && !request.offline_after.is_zero(),
             absences: Absences::new(request.offline_after),
             app_start: self.hub.start_of(request.app()),
             request,
@@ -148,7 +153,8 @@ impl Feeds {
             changes: VecDeque::new(),
             expanding: None,
             ready: VecDeque::new(),
-            said: (Instant::now(), skip.0),
+            last_line_at: Instant::now(),
+            last_line_revision: skip.0,
             lag: metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process)),
             _watching: WatchGauge::begin(&self.process),
         };
@@ -185,23 +191,27 @@ impl FeedReader {
     /// Returns the next line, or `None` if this node can't go on.
     async fn next(&mut self) -> Option<FeedEntry> {
         loop {
-            if let Some(shown) = self.ready.pop_front() {
-                self.said = (Instant::now(), shown.item.mark.0);
-                return Some(shown);
+            if let Some(entry) = self.ready.pop_front() {
+                self.last_line_at = Instant::now();
+                self.last_line_revision = entry.item.mark.0;
+                return Some(entry);
             }
+
             if let Some(mark) = self.due_mark() {
                 self.push(event_json::progress(mark), (mark, None), None, None);
                 continue;
             }
+
             if self.expanding.is_some() {
                 self.expand().await?;
                 tokio::task::yield_now().await;
                 continue;
             }
+
             if let Some(at_ms) = self.changes.front().map(|change| change.at_ms)
                 && let Some(over) = self.absence_over(Some(at_ms))
             {
-                self.tell_absence(over);
+                self.queue_absence(over);
                 continue;
             }
             if let Some(change) = self.changes.pop_front() {
@@ -214,20 +224,22 @@ impl FeedReader {
                 });
                 continue;
             }
+
             let Position { applied, restarts } = *self.position.borrow_and_update();
             let Feeds {
                 hub,
                 confirmed,
                 confirm_within,
                 ..
-            } = &*self.of;
+            } = &*self.feeds;
             if restarts != self.restarts || confirmed.age().is_none_or(|age| age > *confirm_within)
             {
                 return None;
             }
+
             // A reader that fell behind the retained changes learns that when it resumes with its
             // mark.
-            self.changes = hub.after(self.cursor, GATHER).ok()?.into();
+            self.changes = hub.after(self.cursor, CHANGES_PER_READ).ok()?.into();
             if hub.start_of(self.request.app()) > self.app_start {
                 // Another app has the id now.
                 return None;
@@ -236,12 +248,14 @@ impl FeedReader {
                 self.lag.record(applied.saturating_sub(self.cursor) as f64);
                 continue;
             }
+
             self.cursor = self.cursor.max(applied);
             if let Some(over) = self.absence_over(None) {
-                self.tell_absence(over);
+                self.queue_absence(over);
                 continue;
             }
-            let quiet = PROGRESS_EVERY.saturating_sub(self.said.0.elapsed());
+
+            let quiet = PROGRESS_EVERY.saturating_sub(self.last_line_at.elapsed());
             let due = self
                 .absences
                 .due()
@@ -256,36 +270,41 @@ impl FeedReader {
     /// Mark for a progress line, if no other line came for too long, even if the filter hides
     /// everything. It never leads back: a revision that was shown in part is completed first.
     fn due_mark(&self) -> Option<Revision> {
-        let (when, last) = self.said;
-        (when.elapsed() >= PROGRESS_EVERY && self.cursor >= last).then_some(self.cursor)
+        let is_due = self.last_line_at.elapsed() >= PROGRESS_EVERY;
+        (is_due && self.cursor >= self.last_line_revision).then_some(self.cursor)
     }
 
     /// Shows the next event of the revision, or the next slice of the connections that it closed.
     /// `None` if the reader is so slow that the revision is no longer retained.
     async fn expand(&mut self) -> Option<()> {
         let mut expansion = self.expanding.take().expect("the caller has just seen it");
-        let (change, events) = (Arc::clone(&expansion.change), Arc::clone(&expansion.events));
+        let change = Arc::clone(&expansion.change);
+        let events = Arc::clone(&expansion.events);
         let at = clock::rfc3339(change.at_ms);
-        if let Some((closings, row)) = expansion.closing.take() {
+
+        if let Some((closed_connections, row)) = expansion.closing.take() {
             // The reader keeps the whole list in memory, which may have no other use any more.
-            if change.revision <= self.of.hub.floor() {
+            if change.revision <= self.feeds.hub.floor() {
                 return None;
             }
-            let slice = row..closings.len().min(row + SLICE);
+
+            let slice = row..closed_connections.len().min(row + SLICE);
             for row in slice.clone() {
-                self.show(&mut expansion, &closings.event(row), &at);
+                self.queue_event(&mut expansion, &closed_connections.event(row), &at);
             }
-            expansion.closing = (slice.end < closings.len()).then_some((closings, slice.end));
+            expansion.closing =
+                (slice.end < closed_connections.len()).then_some((closed_connections, slice.end));
         } else if let Some(event) = events.get(expansion.event) {
-            self.show(&mut expansion, event, &at);
+            self.queue_event(&mut expansion, event, &at);
             if let Some(end) = change.end(expansion.event) {
-                expansion.closing = Some((end.closings().await.ok()?, 0));
+                expansion.closing = Some((end.closed_connections().await.ok()?, 0));
             }
             expansion.event += 1;
         } else {
             self.cursor = change.revision;
             return Some(());
         }
+
         self.expanding = Some(expansion);
         Some(())
     }
@@ -296,6 +315,7 @@ impl FeedReader {
         if self.cursor < self.skip.0 {
             return None;
         }
+
         match at_ms {
             Some(at_ms) => self.absences.over_before(at_ms),
             None => self.absences.over(),
@@ -303,7 +323,7 @@ impl FeedReader {
     }
 
     /// Shows that a user is offline, which happened before the latest line.
-    fn tell_absence(&mut self, (place, absence): (FeedPlace, Absence)) {
+    fn queue_absence(&mut self, (place, absence): (FeedPlace, Absence)) {
         let at = clock::rfc3339(absence.at_ms);
         let line = EventLine {
             n: Some(place.n),
@@ -312,6 +332,7 @@ impl FeedReader {
         if !wanted(&self.request, &line) {
             return;
         }
+
         let mark = (self.cursor, None);
         self.push(line, mark, Some(place), Some(Arc::clone(&absence.user)));
         // A progress line follows, for readers that resume after the revision of the latest line.
@@ -326,24 +347,26 @@ impl FeedReader {
         place: Option<FeedPlace>,
         user: Option<Arc<str>>,
     ) {
-        let waits = self.absences.first();
-        let text = || marks::text_with_absences(mark, waits.map(FeedPlace::mark)).into_boxed_str();
-        let resume = self.tells_marks.then(text);
+        let first_waiting = self.absences.first();
+        let text =
+            || marks::text_with_absences(mark, first_waiting.map(FeedPlace::mark)).into_boxed_str();
+        let resume = self.includes_marks.then(text);
         let json = event_json::encode(&EventLine {
             mark: resume.as_deref(),
             ..line
         });
+
         self.ready.push_back(FeedEntry {
             item: FeedItem { mark, resume, json },
             user,
             place,
-            waits,
+            first_waiting,
         });
     }
 
     /// Whether a line is held back: `user.offline` until the grace is over, and `user.online` if
     /// the user returned before.
-    fn keeps_back(
+    fn holds_back(
         &mut self,
         line: &EventLine<'_>,
         user: Option<&Arc<str>>,
@@ -353,6 +376,7 @@ impl FeedReader {
         let Some(user) = user.filter(|_| self.absences.is_active()) else {
             return false;
         };
+
         match line.kind {
             event_json::ONLINE => self.absences.end(user),
             event_json::OFFLINE => {
@@ -371,25 +395,28 @@ impl FeedReader {
     }
 
     /// Queues the lines of one event.
-    fn show(&mut self, expansion: &mut Expansion, event: &Event, at: &str) {
+    fn queue_event(&mut self, expansion: &mut Expansion, event: &Event, at: &str) {
         let revision = expansion.change.revision;
         let first = expansion.n;
         expansion.n += event_json::count(event);
+
         let is_of_app = event.user().is_some()
             || matches!(event, Event::TopicJoined { .. } | Event::TopicLeft { .. });
         if !concerns(&self.request, event) || (is_of_app && revision <= self.app_start) {
             return;
         }
+
         let of_event = event_json::lines(event, revision, at);
         debug_assert_eq!(
             of_event.len() as u32,
             expansion.n - first,
             "lines are counted as they are made"
         );
+
         for (n, line) in (first..).zip(of_event) {
             let place = FeedPlace { revision, n };
-            let is_kept_back = self.keeps_back(&line, event.user(), place, expansion.change.at_ms);
-            if !is_kept_back && place >= self.begins() && wanted(&self.request, &line) {
+            let is_held_back = self.holds_back(&line, event.user(), place, expansion.change.at_ms);
+            if !is_held_back && place >= self.begins() && wanted(&self.request, &line) {
                 self.push(
                     EventLine { n: Some(n), ..line },
                     (revision, Some(n)),
@@ -404,7 +431,7 @@ impl FeedReader {
 /// Whether the filter may want a line of this event, as far as that is known without encoding it.
 fn concerns(request: &FeedRequest, event: &Event) -> bool {
     match event.user() {
-        Some(user) => is_of(request, user),
+        Some(user) => matches_user(request, user),
         None if request.user.is_some() || request.bare_prefix().is_some() => false,
         None => match event {
             Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => {
@@ -416,7 +443,7 @@ fn concerns(request: &FeedRequest, event: &Event) -> bool {
     }
 }
 
-fn is_of(request: &FeedRequest, user: &str) -> bool {
+fn matches_user(request: &FeedRequest, user: &str) -> bool {
     scope::app_of(user) == request.app()
         && request.user.as_deref().is_none_or(|wanted| wanted == user)
         && request

@@ -67,6 +67,7 @@ impl Absences {
     ) {
         let passed = Duration::from_millis(wall_ms().saturating_sub(at_ms));
         let due = Instant::now() + self.grace.saturating_sub(passed);
+
         self.places.insert(Arc::clone(&user), place);
         self.waiting.insert(
             place,
@@ -107,6 +108,7 @@ impl Absences {
         if !is_full && !is_over(first.get()) {
             return None;
         }
+
         let (place, absence) = first.remove_entry();
         self.places.remove(&absence.user);
         Some((place, absence))
@@ -137,7 +139,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_is_back_in_time_was_never_away() {
-        let (mut absences, now_ms) = (Absences::new(GRACE), wall_ms());
+        let mut absences = Absences::new(GRACE);
+        let now_ms = wall_ms();
         absences.begin(place(1), "ann".into(), now_ms, false);
         absences.begin(place(2), "bob".into(), now_ms, false);
         absences.begin(place(3), "cat".into(), now_ms, true);
@@ -161,7 +164,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_waits_is_bounded() {
-        let (mut absences, now_ms) = (Absences::new(GRACE), wall_ms());
+        let mut absences = Absences::new(GRACE);
+        let now_ms = wall_ms();
         for revision in 0..=WAITING_MAX as u64 {
             assert_eq!(absences.over_before(now_ms), None);
             absences.begin(

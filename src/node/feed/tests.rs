@@ -141,10 +141,8 @@ async fn a_filtered_feed_tells_its_progress_however_much_happens_that_it_does_no
 async fn the_end_of_a_session_is_shown_as_single_connections_under_every_filter_and_from_every_mark()
  {
     let mut node = LoneNode::new(100_000);
-    let (one, two) = (
-        apply(&mut node, open("gw-1")),
-        apply(&mut node, open("gw-2")),
-    );
+    let one = apply(&mut node, open("gw-1"));
+    let two = apply(&mut node, open("gw-2"));
     let users = |serial: u64| format!("u-{}", serial / 2);
     apply(
         &mut node,
@@ -337,10 +335,8 @@ async fn check_history(node: &LoneNode, user: &str) -> Vec<Value> {
 async fn a_history_tells_where_a_user_was_also_when_the_session_ended_and_as_far_back_as_is_retained()
  {
     let mut node = LoneNode::new(12);
-    let (one, two) = (
-        apply(&mut node, open("gw-1")),
-        apply(&mut node, open("gw-2")),
-    );
+    let one = apply(&mut node, open("gw-1"));
+    let two = apply(&mut node, open("gw-2"));
     apply(
         &mut node,
         batch(

@@ -77,7 +77,7 @@ fn applied(commands: Vec<Vec<Command>>) -> (Vec<Entry>, Directory) {
 
 /// Compares entries, which have these `forms`, and a state with the golden files of a format.
 /// Returns the state as it is read again.
-fn check_form(form: u8, entries: &[Entry], forms: &[u8], directory: &Directory) -> Directory {
+fn check_format(form: u8, entries: &[Entry], forms: &[u8], directory: &Directory) -> Directory {
     let bytes: Vec<Vec<u8>> = entries.iter().map(encode_entry).collect();
     assert_eq!(
         bytes.iter().map(|bytes| bytes[0]).collect::<Vec<_>>(),
@@ -133,7 +133,7 @@ fn audit_record(target: &str) -> AuditRecord {
 #[test]
 fn form_4_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let (entries, directory) = applied_of_form_4();
-    let read = check_form(4, &entries, &[4, 4, 4, 4, 3, 3], &directory);
+    let read = check_format(4, &entries, &[4, 4, 4, 4, 3, 3], &directory);
     assert_eq!(read.connections_of(&"u".repeat(USER_BYTES_MAX)).len(), 1);
 }
 
@@ -163,7 +163,7 @@ fn form_5_keeps_its_form_and_is_written_only_where_it_is_needed() {
             secret: Secret::new("swsealed1:AAAA"),
         }],
     ]);
-    let read = check_form(5, &entries, &[5, 5, 5, 5, 5, 3, 5], &directory);
+    let read = check_format(5, &entries, &[5, 5, 5, 5, 5, 3, 5], &directory);
     assert_eq!(
         read.keys().map(|key| &*key.name).collect::<Vec<_>>(),
         ["first", "shop"]
@@ -234,7 +234,7 @@ fn form_6_keeps_its_form_and_is_written_only_where_it_is_needed() {
             posted: 3,
         })],
     ]);
-    let read = check_form(6, &entries, &[3, 6, 3, 6, 6, 6], &directory);
+    let read = check_format(6, &entries, &[3, 6, 3, 6, 6, 6], &directory);
     assert!(read.members().contains(&member));
     assert_eq!(
         (
@@ -265,7 +265,7 @@ fn form_7_keeps_its_form_and_leaves_a_state_that_earlier_releases_read() {
         (7, Ok(&entries[2]))
     );
     fixture::check(&at("entry-7.hex"), &bytes);
-    assert_eq!((directory.gateways(), directory.form()), (0, 3));
+    assert_eq!((directory.gateways(), directory.format()), (0, 3));
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn form_8_keeps_its_form_and_is_written_only_where_it_is_needed() {
             seal(UrlOwner::Webhook(3)),
         ],
     ]);
-    let read = check_form(8, &entries, &[3, 3, 8, 8], &directory);
+    let read = check_format(8, &entries, &[3, 3, 8, 8], &directory);
     assert_eq!(
         read.urls()
             .filter(|(_, url)| url.contains("swsealed1"))
@@ -294,7 +294,9 @@ fn form_8_keeps_its_form_and_is_written_only_where_it_is_needed() {
 }
 
 fn rule(name: &str) -> Arc<MessageRule> {
-    let (topics, users, retention) = (vec!["room:*".into()], vec!["*".into()], Retention::DEFAULT);
+    let topics = vec!["room:*".into()];
+    let users = vec!["*".into()];
+    let retention = Retention::DEFAULT;
     Arc::new(MessageRule {
         name: name.into(),
         topics,
@@ -329,7 +331,7 @@ fn applied_of_form_9() -> (Vec<Entry>, Directory) {
 #[test]
 fn form_9_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let (entries, directory) = applied_of_form_9();
-    let read = check_form(9, &entries, &[3, 9, 9, 9], &directory);
+    let read = check_format(9, &entries, &[3, 9, 9, 9], &directory);
     let key = |kind| read.message_rules().stream(kind, "room:7").unwrap().key;
     assert_eq!(&*key(StreamKind::Inbox), "0123456789abcdef:u:room:7");
     assert_eq!(&*key(StreamKind::Topic), "0123456789abcdef:t:room:7");
@@ -394,7 +396,7 @@ fn form_10_keeps_its_form_and_leaves_earlier_entries_their_outcome() {
         [1]
     );
     assert_eq!(
-        serials(&check_form(
+        serials(&check_format(
             10,
             &entries,
             &[3, 6, 3, 3, 10, 3, 3],
@@ -406,7 +408,8 @@ fn form_10_keeps_its_form_and_leaves_earlier_entries_their_outcome() {
 
 #[test]
 fn form_11_keeps_its_form_and_is_written_only_where_it_is_needed() {
-    let (app, url) = (Some("shop".into()), Some("wss://chat.example/".into()));
+    let app = Some("shop".into());
+    let url = Some("wss://chat.example/".into());
     let attachment = Arc::new(Attachment {
         number: 2,
         carrier: "gw-1".into(),
@@ -439,7 +442,7 @@ fn form_11_keeps_its_form_and_is_written_only_where_it_is_needed() {
             .into(),
         vec![Command::Attachment(lose.clone())],
     ]);
-    let read = check_form(11, &entries, &[3, 3, 11, 11], &directory);
+    let read = check_format(11, &entries, &[3, 3, 11, 11], &directory);
     assert_eq!(read.attachments().collect::<Vec<_>>(), [(1, &attachment)]);
 
     let events = vec![Event::Attached {
@@ -636,7 +639,8 @@ fn what_version_10_adds_keeps_its_form() {
         .into_iter()
         .zip(all)
         .collect();
-    let (gateway, process) = (String::from("gw-1"), String::from("node 2"));
+    let gateway = String::from("gw-1");
+    let process = String::from("node 2");
     let stats = PushStats {
         interval_ms: 5000,
         intervals: vec![PushCounts {
@@ -735,7 +739,8 @@ fn what_version_7_adds_keeps_its_form() {
             },
         )],
     );
-    let (id, data) = ("m-1".into(), Payload::Json("1".into()));
+    let id = "m-1".into();
+    let data = Payload::Json("1".into());
     let message = Arc::new(Message {
         id,
         topic: None,

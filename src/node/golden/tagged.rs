@@ -50,9 +50,9 @@ fn check_frames<T: Frame + PartialEq + std::fmt::Debug>(name: &str, frames: &[T]
         .flat_map(|frame| framed::encode(frame).to_vec())
         .collect();
     fixture::check(&at(name), &bytes);
-    frames
-        .iter()
-        .for_each(|frame| assert_eq!(framed::encode(frame).decoded(), *frame));
+    for frame in frames {
+        assert_eq!(framed::encode(frame).decoded(), *frame);
+    }
 }
 
 #[test]
@@ -262,7 +262,9 @@ fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
 
 #[test]
 fn queries_keep_their_form() {
-    let (topic, user, proof): (Arc<str>, Arc<str>, _) = ("room".into(), "alice".into(), [1; 16]);
+    let topic: Arc<str> = "room".into();
+    let user: Arc<str> = "alice".into();
+    let proof = [1; 16];
     let onward = ResumeTarget {
         connection: ID,
         gateway: "gw-2".into(),
@@ -343,7 +345,8 @@ fn queries_keep_their_form() {
 
 #[test]
 fn answers_to_queries_keep_their_form() {
-    let (topic, user): (Arc<str>, Arc<str>) = ("room".into(), "alice".into());
+    let topic: Arc<str> = "room".into();
+    let user: Arc<str> = "alice".into();
     let members = || {
         vec![Member {
             id: ID,

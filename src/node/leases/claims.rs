@@ -41,15 +41,15 @@ impl ClaimTimers {
         }
         self.since
             .retain(|epoch, _| ended.iter().any(|(of, _)| of == epoch));
-        let is_due = |(epoch, lease): &&(Epoch, Duration)| {
+
+        let mut due = Vec::new();
+        for (epoch, lease) in ended {
             let since = *self.since.entry(*epoch).or_insert(now);
-            now.saturating_duration_since(since) >= *lease
-        };
-        ended
-            .iter()
-            .filter(is_due)
-            .map(|(epoch, _)| *epoch)
-            .collect()
+            if now.saturating_duration_since(since) >= *lease {
+                due.push(*epoch);
+            }
+        }
+        due
     }
 }
 
@@ -58,33 +58,28 @@ impl Expiry {
     pub(crate) async fn release_claims(self) {
         let mut waiting = ClaimTimers::default();
         let mut ticks = self.leases.ticks(TICK);
+
         loop {
             ticks.next().await;
             let leadership = self.leases.table().leadership.clone();
-            let ended: Vec<_> = match &leadership {
-                Some(_) => {
-                    let directory = self.state.read();
-                    let kept = directory.ended_sessions().filter(|ended| ended.claims);
-                    kept.map(|ended| {
-                        (
-                            ended.epoch,
-                            Duration::from_millis(ended.session.lease_ms.into()),
-                        )
-                    })
-                    .collect()
-                }
-                None => Vec::new(),
+            let ended = if leadership.is_some() {
+                self.sessions_with_claims()
+            } else {
+                Vec::new()
             };
+
             let due = waiting.due(leadership.clone(), &ended, Instant::now());
             let Some(leadership) = leadership else {
                 continue;
             };
+
             for epoch in due {
                 let gateway = self.gateway_of_ended(epoch);
                 let entry = Entry {
                     at_ms: clock::wall_ms(),
                     commands: vec![Command::ReleaseClaims { epoch }],
                 };
+
                 // The next turn shows whether the log decided it.
                 match self
                     .raft
@@ -100,6 +95,19 @@ impl Expiry {
                 }
             }
         }
+    }
+
+    /// Ended sessions that keep their claims, each with the length of its lease.
+    fn sessions_with_claims(&self) -> Vec<(Epoch, Duration)> {
+        let directory = self.state.read();
+        directory
+            .ended_sessions()
+            .filter(|ended| ended.claims)
+            .map(|ended| {
+                let lease = Duration::from_millis(ended.session.lease_ms.into());
+                (ended.epoch, lease)
+            })
+            .collect()
     }
 
     /// Gateway of an ended session, for log lines.
@@ -120,11 +128,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_claim_is_due_one_lease_after_it_was_seen_and_another_leader_counts_anew() {
-        let (now, lease) = (Instant::now(), Duration::from_secs(3));
-        let (first, second) = (
-            Some(Leadership::for_tests(1)),
-            Some(Leadership::for_tests(2)),
-        );
+        let now = Instant::now();
+        let lease = Duration::from_secs(3);
+        let first = Some(Leadership::for_tests(1));
+        let second = Some(Leadership::for_tests(2));
         let ended = [(5, lease), (6, 2 * lease)];
         let mut waiting = ClaimTimers::default();
         assert_eq!(waiting.due(first.clone(), &ended, now), [0; 0]);

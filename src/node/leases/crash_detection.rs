@@ -1,10 +1,10 @@
 //! Detection of crashed gateways before their lease runs out.
 //!
-//! When the kernel ends a process, its streams close and its address refuses connections. That is a
+//! When the kernel ends a process, its links close and its address refuses connections. That is a
 //! hint and not a proof, because something in between may refuse as well. So the session ends as
 //! [`Reason::Died`]: readers no longer see its connections, but its claims stay for a lease. If the
 //! process is alive, its next renewal tells it about the end. The detector then ignores hints about
-//! this process for one lease, after the next false alarm for two, then for four. A reset stream or
+//! this process for one lease, after the next false alarm for two, then for four. A reset link or
 //! silence alone is no hint.
 
 use std::collections::{BTreeSet, HashMap};
@@ -30,11 +30,11 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum suspects that wait for a check. Any further session ends when its lease runs out.
 const SUSPECTS_MAX: usize = 4096;
 
-/// Maximum sessions, and maximum gateways, that are recorded for one stream.
-const KEPT_MAX: usize = 256;
+/// Maximum sessions, and maximum gateways, that are recorded for one link.
+const PER_LINK_MAX: usize = 256;
 
 /// Maximum processes that are checked at the same time.
-const LOOKS_MAX: usize = 64;
+const CHECKS_MAX: usize = 64;
 
 /// Pause before each check of a suspect, in milliseconds. A dying process closes its sockets one
 /// after the other.
@@ -43,23 +43,23 @@ const PAUSES_MS: [u64; 5] = [0, 5, 20, 60, 150];
 /// Maximum processes with a recorded alarm. Beyond that, the oldest alarms are forgotten.
 const ALARMS_MAX: usize = 4096;
 
-/// Sessions that depend on one stream: those renewed on it, and those of gateways that requested
+/// Sessions that depend on one link: those renewed on it, and those of gateways that requested
 /// one on it. A gateway has one session at a time. A node that forwards requests may have many
 /// here. If that node ends, the checks find that the gateways still answer at their addresses.
 #[derive(Debug, Default)]
-pub(crate) struct StreamSessions {
+pub(crate) struct LinkSessions {
     sessions: BTreeSet<Epoch>,
     gateways: BTreeSet<Arc<str>>,
 }
 
-impl StreamSessions {
-    /// Updates the sessions with a request from the stream.
+impl LinkSessions {
+    /// Updates the sessions with a request from the link.
     pub(crate) fn note(&mut self, body: &DirectoryRequest) {
         match body {
-            DirectoryRequest::Renew { epoch, .. } if self.sessions.len() < KEPT_MAX => {
+            DirectoryRequest::Renew { epoch, .. } if self.sessions.len() < PER_LINK_MAX => {
                 self.sessions.insert(*epoch);
             }
-            DirectoryRequest::OpenSession(open) if self.gateways.len() < KEPT_MAX => {
+            DirectoryRequest::OpenSession(open) if self.gateways.len() < PER_LINK_MAX => {
                 self.gateways.insert(Arc::clone(&open.gateway));
             }
             DirectoryRequest::EndSession { epoch, .. } => {
@@ -70,10 +70,10 @@ impl StreamSessions {
     }
 }
 
-/// Session whose stream has closed.
+/// Session whose link has closed.
 #[derive(Debug)]
 pub(crate) struct Suspect {
-    who: SuspectId,
+    id: SuspectId,
     since: Instant,
 }
 
@@ -90,42 +90,48 @@ pub(crate) struct Suspects(mpsc::Sender<Suspect>);
 impl Suspects {
     /// Creates both ends of the queue.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Suspect>) {
-        let (tell, queue) = mpsc::channel(SUSPECTS_MAX);
-        (Self(tell), queue)
+        let (sender, queue) = mpsc::channel(SUSPECTS_MAX);
+        (Self(sender), queue)
     }
 
-    /// Reports the sessions of a stream that has closed.
-    pub(crate) fn tell(&self, kept: StreamSessions) {
+    /// Reports the sessions of a link that has closed.
+    pub(crate) fn report(&self, of_link: LinkSessions) {
         let since = Instant::now();
-        let sessions = kept.sessions.into_iter().map(SuspectId::Session);
-        for who in sessions.chain(kept.gateways.into_iter().map(SuspectId::Gateway)) {
+        let sessions = of_link.sessions.into_iter().map(SuspectId::Session);
+        for id in sessions.chain(of_link.gateways.into_iter().map(SuspectId::Gateway)) {
             // A suspect that does not fit is noticed when its lease runs out.
-            let _ = self.0.try_send(Suspect { who, since });
+            let _ = self.0.try_send(Suspect { id, since });
         }
     }
 }
 
-/// Processes that were taken for dead. Each has the time until which further hints are ignored, and
-/// the length of that pause.
+/// Processes that were taken for dead, by nonce.
 #[derive(Debug, Default)]
-struct Alarms(HashMap<Arc<str>, (Instant, Duration)>);
+struct Alarms(HashMap<Arc<str>, Backoff>);
+
+/// Pause in which further hints about a process are ignored.
+#[derive(Debug)]
+struct Backoff {
+    until: Instant,
+    length: Duration,
+}
 
 impl Alarms {
     fn are_believed(&self, nonce: &Arc<str>, now: Instant) -> bool {
-        self.0.get(nonce).is_none_or(|(until, _)| *until <= now)
+        self.0.get(nonce).is_none_or(|backoff| backoff.until <= now)
     }
 
     /// Records that a process was taken for dead. The nonce of a dead process never comes again.
     fn note(&mut self, nonce: Arc<str>, lease: Duration, now: Instant) {
-        let pause = self.0.get(&nonce).map_or(lease, |(_, last)| *last * 2);
-        self.0.insert(nonce, (now + pause, pause));
-        if self.0.len() > ALARMS_MAX {
-            let oldest = self
-                .0
-                .iter()
-                .min_by_key(|(_, (until, _))| *until)
-                .map(|(nonce, _)| Arc::clone(nonce));
-            oldest.map(|nonce| self.0.remove(&nonce));
+        let length = self.0.get(&nonce).map_or(lease, |last| last.length * 2);
+        let until = now + length;
+        self.0.insert(nonce, Backoff { until, length });
+
+        if self.0.len() > ALARMS_MAX
+            && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, backoff)| backoff.until)
+        {
+            let oldest = Arc::clone(oldest);
+            self.0.remove(&oldest);
         }
     }
 }
@@ -158,29 +164,30 @@ impl CrashDetector {
 
     /// Checks suspects until no sender is left.
     pub(crate) async fn run(self, mut suspects: mpsc::Receiver<Suspect>) {
-        let mut looks = JoinSet::new();
+        let mut checks = JoinSet::new();
         loop {
             tokio::select! {
-                Some(_) = looks.join_next() => {}
-                suspect = suspects.recv(), if looks.len() < LOOKS_MAX => {
+                Some(_) = checks.join_next() => {}
+                suspect = suspects.recv(), if checks.len() < CHECKS_MAX => {
                     let Some(suspect) = suspect else { return };
                     let this = self.clone();
-                    looks.spawn(async move { this.look_for(suspect).await });
+                    checks.spawn(async move { this.check(suspect).await });
                 }
             }
         }
     }
 
     /// Ends the session of a suspect if its process is gone.
-    async fn look_for(&self, suspect: Suspect) {
-        let Suspect { who, since } = suspect;
-        let epoch = match who {
+    async fn check(&self, suspect: Suspect) {
+        let Suspect { id, since } = suspect;
+        let epoch = match id {
             SuspectId::Session(epoch) => epoch,
             SuspectId::Gateway(name) => match self.expiry.state.read().session_of(&name) {
                 Some(live) => live.epoch,
                 None => return,
             },
         };
+
         for pause in PAUSES_MS {
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let Some(process) = self.process_of(epoch) else {
@@ -189,6 +196,7 @@ impl CrashDetector {
             if self.was_heard(epoch, since) {
                 return;
             }
+
             if is_gone(&self.routes, &process.peer, &process.nonce, &self.hello).await {
                 return self.end(epoch, since, process).await;
             }
@@ -200,9 +208,11 @@ impl CrashDetector {
     fn process_of(&self, epoch: Epoch) -> Option<GatewayProcess> {
         let directory = self.expiry.state.read();
         let session = directory.session(epoch)?.session;
-        let (nonce, peer) = (Arc::clone(&session.nonce), GatewayPeer::of(session)?);
+        let nonce = Arc::clone(&session.nonce);
+        let peer = GatewayPeer::of(session)?;
         let lease = Duration::from_millis(session.lease_ms.into());
         drop(directory);
+
         self.alarms()
             .are_believed(&nonce, Instant::now())
             .then_some(GatewayProcess { peer, nonce, lease })
@@ -230,6 +240,7 @@ impl CrashDetector {
             let Some(leadership) = table.leadership.clone() else {
                 return;
             };
+
             let heard = table
                 .leases
                 .get(&epoch)
@@ -240,6 +251,7 @@ impl CrashDetector {
             }
             leadership
         };
+
         self.alarms()
             .note(process.nonce, process.lease, Instant::now());
         self.expiry
@@ -261,6 +273,7 @@ pub(crate) async fn is_gone(
         purpose: Purpose::Identify,
         ..hello.clone()
     };
+
     match routes
         .dial(gateway.address(), &hello, Deadline::after(IDENTIFY_TIMEOUT))
         .await
@@ -276,8 +289,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_false_alarm_is_believed_again_after_one_lease_then_two_then_four() {
-        let (mut alarms, nonce): (_, Arc<str>) = (Alarms::default(), "n".into());
-        let (lease, mut now) = (Duration::from_secs(3), Instant::now());
+        let mut alarms = Alarms::default();
+        let nonce: Arc<str> = "n".into();
+        let lease = Duration::from_secs(3);
+        let mut now = Instant::now();
         assert!(alarms.are_believed(&nonce, now));
         for leases in [1, 2, 4] {
             alarms.note(Arc::clone(&nonce), lease, now);

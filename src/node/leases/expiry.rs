@@ -17,7 +17,7 @@ use crate::log::replicated::{ReplicatedDirectory, decode_reply, encode_entry};
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 /// Interval of the self-check that detects stalls of this process.
-const BEAT: Duration = Duration::from_millis(100);
+const SELF_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Gap between two self-checks that counts as a stall of the process, and so of renewals.
 const STALL: Duration = Duration::from_millis(500);
@@ -53,7 +53,8 @@ impl Expiry {
     pub(crate) async fn run(self) {
         let mut leadership = self.raft.leadership();
         let now = leadership.borrow_and_update().clone();
-        self.take_office(now);
+        self.change_leadership(now);
+
         let mut ticks = self.leases.ticks(TICK);
         loop {
             tokio::select! {
@@ -62,7 +63,7 @@ impl Expiry {
                         return;
                     }
                     let now = leadership.borrow_and_update().clone();
-                    self.take_office(now);
+                    self.change_leadership(now);
                 }
                 () = ticks.next() => self.end_overdue().await,
             }
@@ -70,15 +71,16 @@ impl Expiry {
     }
 
     /// Detects stalls of this process and extends the leases by the same time.
-    pub(crate) async fn beat(self) {
-        let mut ticks = self.leases.ticks(BEAT);
+    pub(crate) async fn detect_stalls(self) {
+        let mut ticks = self.leases.ticks(SELF_CHECK_EVERY);
         loop {
             ticks.next().await;
+
             let mut table = self.leases.table();
-            let since = std::mem::replace(&mut table.beat, Instant::now());
-            let gap = table.beat - since;
+            let since = std::mem::replace(&mut table.last_self_check, Instant::now());
+            let gap = table.last_self_check - since;
             if gap > STALL && table.leadership.is_some() {
-                table.excuse(since);
+                table.extend_after_stall(since);
                 tracing::warn!(
                     ?gap,
                     "this node was stalled; leases are extended by the same time, at most by their own length"
@@ -97,6 +99,7 @@ impl Expiry {
                 () = clock::tick(if has_work { RECLAIM_TICK } else { IDLE_TICK }) => {}
                 Ok(()) = ended.changed() => {}
             }
+
             while self.leases.table().leadership.is_some() {
                 let ended = self
                     .state
@@ -105,16 +108,13 @@ impl Expiry {
                     .find(|ended| !ended.claims)
                     .map(|ended| ended.epoch);
                 let Some(epoch) = ended else { break };
+
                 // After a refusal or an unknown outcome, the next turn finds the rest.
-                if self
-                    .proposals
-                    .propose(Command::Reclaim {
-                        epoch,
-                        limit: RECLAIM_LIMIT,
-                    })
-                    .await
-                    .is_err()
-                {
+                let reclaim = Command::Reclaim {
+                    epoch,
+                    limit: RECLAIM_LIMIT,
+                };
+                if self.proposals.propose(reclaim).await.is_err() {
                     break;
                 }
             }
@@ -123,13 +123,13 @@ impl Expiry {
 
     /// Starts or ends this node's time as leader. Every live session gets a whole lease, because
     /// nobody knows when the previous leader acknowledged its last renewal.
-    fn take_office(&self, leadership: Option<Leadership>) {
+    fn change_leadership(&self, leadership: Option<Leadership>) {
         let directory = self.state.read();
         let mut table = self.leases.table();
         if table.leadership != leadership {
             self.leases.leads.send_replace(leadership.is_some());
             table.leadership = leadership;
-            table.beat = Instant::now();
+            table.last_self_check = Instant::now();
             table.leases.clear();
             table.ending.clear();
             table.admit(&directory);
@@ -151,13 +151,14 @@ impl Expiry {
             }
             leadership
         };
+
         let confirmed = self.raft.read_index().await.is_ok();
         let overdue = {
             let mut table = self.leases.table();
             // A longer gap is a stall that the self-check has yet to notice. It extends the leases
             // first.
             if !confirmed
-                || table.beat.elapsed() > STALL
+                || table.last_self_check.elapsed() > STALL
                 || table.leadership.as_ref() != Some(&leadership)
             {
                 table.ending.clear();
@@ -165,6 +166,7 @@ impl Expiry {
             }
             table.still_overdue()
         };
+
         let endings = overdue
             .into_iter()
             .map(|(epoch, late)| self.end(&leadership, epoch, Reason::Expired, late));
@@ -188,6 +190,7 @@ impl Expiry {
             .session(epoch)
             .map(|alive| Arc::clone(&alive.session.gateway))
             .unwrap_or_default();
+
         let command = Command::EndSession {
             epoch,
             reason,
@@ -201,24 +204,27 @@ impl Expiry {
             .raft
             .propose_as(leadership, encode_entry(&entry).into())
             .await;
+
         match result {
             Ok(proposed) if decode_reply(&proposed.reply) == [Outcome::Ended(true)] => {
-                self.tell_ended((&gateway, epoch), reason, proposed.index, late);
+                self.report_ended(&gateway, epoch, reason, proposed.index, late);
             }
             Ok(_) => {}
             Err(error) => {
                 tracing::info!(%gateway, epoch, %error, "the end of a gateway's session could not be decided; it is tried again");
                 if error.applied() == ProposalEffect::Unknown {
-                    self.outlive(leadership).await;
+                    self.wait_until_decided(leadership).await;
                 }
             }
         }
+
         self.leases.table().ending.remove(&epoch);
     }
 
-    fn tell_ended(
+    fn report_ended(
         &self,
-        (gateway, epoch): (&str, Epoch),
+        gateway: &str,
+        epoch: Epoch,
         reason: Reason,
         revision: Revision,
         late: Duration,
@@ -227,8 +233,10 @@ impl Expiry {
         if reason == Reason::Died {
             metrics::counter!("switchboard_session_deaths_total", "process" => process())
                 .increment(1);
-            return tracing::warn!(gateway, epoch, revision, after = ?late, "a gateway's process is gone; its session is over");
+            tracing::warn!(gateway, epoch, revision, after = ?late, "a gateway's process is gone; its session is over");
+            return;
         }
+
         metrics::counter!("switchboard_session_expirations_total", "process" => process())
             .increment(1);
         metrics::histogram!("switchboard_lease_expiry_lag_seconds", "process" => process())
@@ -244,7 +252,7 @@ impl Expiry {
 
     /// Waits until everything that this node has proposed in this term is decided. Until then, the
     /// end of a session may still come, and no renewal of that session may be acknowledged.
-    async fn outlive(&self, leadership: &Leadership) {
+    async fn wait_until_decided(&self, leadership: &Leadership) {
         let proposed = self.raft.status().last_log.unwrap_or(0);
         while self.raft.leadership().borrow().as_ref() == Some(leadership) {
             match self.raft.wait_applied(proposed, DECISION_WAIT).await {

@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::log::replicated::ReplicatedDirectory;
-use releases::Lag;
+use releases::ReleaseLag;
 use switchboard_wire::peer::{Answer, Failure};
 
 /// Shortest time between two confirmations, unless a batch waits for one. Renewals that arrive
@@ -64,18 +64,18 @@ pub(super) struct Lease {
     pub(super) heard: Option<Instant>,
     /// Total extension of the deadline by stalls since the latest renewal arrived, or since the
     /// lease began.
-    pub(super) moved: Duration,
+    pub(super) stall_extension: Duration,
     /// Oldest release request that the gateway has not handled.
-    lag: Lag,
+    lag: ReleaseLag,
     /// Whether that request is so old that renewals no longer extend the lease.
-    ignores: bool,
+    ignores_releases: bool,
     /// Whether a batch of a custom gateway has arrived since the latest renewal.
     has_batch: bool,
 }
 
 /// Longest wait of a renewal for others that can share its confirmation, the shortest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Patience {
+enum RenewalDelay {
     /// No wait: the renewal is part of a `sync` whose batch has no answer before it.
     None,
     /// Up to [`RENEWAL_WINDOW`].
@@ -92,7 +92,7 @@ pub(super) struct LeaseTable {
     /// Sessions whose end is proposed and not decided yet. Their renewals wait.
     pub(super) ending: HashSet<Epoch>,
     /// Time of the latest self-check of the process.
-    pub(super) beat: Instant,
+    pub(super) last_self_check: Instant,
 }
 
 /// Renewal that waits for a confirmation.
@@ -102,7 +102,7 @@ pub(super) struct Renewal {
     /// Revision up to which the gateway has handled release requests.
     handled: Revision,
     received: Instant,
-    patience: Patience,
+    delay: RenewalDelay,
     answer: oneshot::Sender<Result<Answer, Failure>>,
 }
 
@@ -123,22 +123,24 @@ impl LeaseTable {
         if self.leadership.is_none() {
             return;
         }
+
         let now = Instant::now();
         for live in directory.sessions() {
             self.leases
                 .entry(live.epoch)
                 .or_insert_with(|| Lease::new(live.session.lease_ms, now));
         }
+
         self.leases
             .retain(|epoch, _| directory.session(*epoch).is_some());
     }
 
     /// Records the arrival of a renewal. Its confirmation may take time, but its gateway is not
     /// silent.
-    fn hear(&mut self, epoch: Epoch, received: Instant) {
+    fn note_arrival(&mut self, epoch: Epoch, received: Instant) {
         if let Some(lease) = self.leases.get_mut(&epoch) {
             lease.heard = Some(received);
-            lease.moved = Duration::ZERO;
+            lease.stall_extension = Duration::ZERO;
             lease.has_batch = false;
         }
     }
@@ -148,13 +150,13 @@ impl LeaseTable {
     /// lease between two renewals. After a stall of any length, a session has at least
     /// [`stall_grace`] left, or the time that it had before if that was shorter. So repeated stalls
     /// don't keep a silent session alive.
-    pub(super) fn excuse(&mut self, since: Instant) {
+    pub(super) fn extend_after_stall(&mut self, since: Instant) {
         let now = Instant::now();
         for lease in self.leases.values_mut() {
-            let left = lease.over().saturating_duration_since(since);
-            let gap = (now - since).min(lease.length.saturating_sub(lease.moved));
+            let left = lease.expires_at().saturating_duration_since(since);
+            let gap = (now - since).min(lease.length.saturating_sub(lease.stall_extension));
             lease.deadline = (lease.deadline + gap).max(now + left.min(stall_grace(lease.length)));
-            lease.moved += gap;
+            lease.stall_extension += gap;
         }
     }
 
@@ -169,6 +171,7 @@ impl LeaseTable {
             .map(|(epoch, _)| *epoch)
             .collect();
         overdue.sort_unstable();
+
         self.ending.extend(overdue.into_iter().take(limit));
         !self.ending.is_empty()
     }
@@ -178,7 +181,12 @@ impl LeaseTable {
     pub(super) fn still_overdue(&mut self) -> Vec<(Epoch, Duration)> {
         let now = Instant::now();
         let Self { leases, ending, .. } = self;
-        ending.retain(|epoch| leases.get(epoch).is_some_and(|lease| lease.over() <= now));
+        ending.retain(|epoch| {
+            leases
+                .get(epoch)
+                .is_some_and(|lease| lease.expires_at() <= now)
+        });
+
         ending
             .iter()
             .map(|epoch| (*epoch, now - leases[epoch].deadline))
@@ -203,23 +211,25 @@ impl LeaseTable {
             self.leases.remove(&renewal.epoch);
             return Some(Ok(Answer::Gone));
         };
+
         let lease = self
             .leases
             .entry(renewal.epoch)
             .or_insert_with(|| Lease::new(live.session.lease_ms, renewal.received));
-        let (release, oldest) = releases::asked_of(directory, renewal.epoch, renewal.handled);
-        lease.ignores = lease.lag.note(oldest, renewal.received) > lease.length;
-        if lease.ignores {
+
+        let (release, oldest) = releases::requests_of(directory, renewal.epoch, renewal.handled);
+        lease.ignores_releases = lease.lag.note(oldest, renewal.received) > lease.length;
+        if lease.ignores_releases {
             return Some(Err(Failure::Ignored {
                 since: oldest.unwrap_or_default(),
             }));
         }
+
         lease.deadline = lease.deadline.max(renewal.received + lease.length);
-        let (lease_ms, revision) = (live.session.lease_ms, directory.revision());
         Some(Ok(Answer::Renewed {
-            lease_ms,
+            lease_ms: live.session.lease_ms,
             release,
-            revision,
+            revision: directory.revision(),
         }))
     }
 }
@@ -231,20 +241,20 @@ impl Lease {
             length,
             deadline: from + length,
             heard: None,
-            moved: Duration::ZERO,
-            lag: Lag::default(),
-            ignores: false,
+            stall_extension: Duration::ZERO,
+            lag: ReleaseLag::default(),
+            ignores_releases: false,
             has_batch: false,
         }
     }
 
-    fn patience(&self, received: Instant, is_custom: bool) -> Patience {
+    fn delay(&self, received: Instant, is_custom: bool) -> RenewalDelay {
         if self.has_batch {
-            Patience::None
+            RenewalDelay::None
         } else if !is_custom && self.is_punctual(received) {
-            Patience::Punctual
+            RenewalDelay::Punctual
         } else {
-            Patience::Window
+            RenewalDelay::Window
         }
     }
 
@@ -257,11 +267,13 @@ impl Lease {
 
     /// Time from which the session may be ended: its deadline, or a lease after its gateway was
     /// last heard, acknowledged or not. Stalls since then extend the second time, too.
-    fn over(&self) -> Instant {
-        let heard = self.heard.filter(|_| !self.ignores);
-        heard.map_or(self.deadline, |heard| {
-            self.deadline.max(heard + self.length + self.moved)
-        })
+    fn expires_at(&self) -> Instant {
+        match self.heard {
+            Some(heard) if !self.ignores_releases => self
+                .deadline
+                .max(heard + self.length + self.stall_extension),
+            _ => self.deadline,
+        }
     }
 }
 
@@ -273,16 +285,15 @@ impl Leases {
             leadership: None,
             leases: HashMap::new(),
             ending: HashSet::new(),
-            beat: Instant::now(),
+            last_self_check: Instant::now(),
         };
-        (
-            Self {
-                table: Arc::new(Mutex::new(table)),
-                queue,
-                leads: watch::Sender::new(false),
-            },
-            renewals,
-        )
+
+        let leases = Self {
+            table: Arc::new(Mutex::new(table)),
+            queue,
+            leads: watch::Sender::new(false),
+        };
+        (leases, renewals)
     }
 
     /// Ticks with this period while this node leads.
@@ -301,25 +312,27 @@ impl Leases {
         is_custom: bool,
     ) -> Result<Answer, Failure> {
         let received = Instant::now();
-        let patience = {
+        let delay = {
             let mut table = self.table();
             if table.leadership.is_none() {
                 return Err(Failure::NotLeader { leader: None });
             }
+
             let lease = table.leases.get(&epoch);
-            let patience = lease.map_or(Patience::Window, |lease| {
-                lease.patience(received, is_custom)
+            let delay = lease.map_or(RenewalDelay::Window, |lease| {
+                lease.delay(received, is_custom)
             });
-            table.hear(epoch, received);
-            patience
+            table.note_arrival(epoch, received);
+            delay
         };
+
         let (answer, answered) = oneshot::channel();
         self.queue
             .try_send(Renewal {
                 epoch,
                 handled,
                 received,
-                patience,
+                delay,
                 answer,
             })
             .map_err(|_| Failure::Overloaded)?;
@@ -350,6 +363,7 @@ impl Leases {
         if table.leadership.is_none() {
             return Err(Failure::NotLeader { leader: None });
         }
+
         let now = Instant::now();
         let left = |lease: &Lease| millis(lease.deadline - now);
         Ok(table
@@ -374,21 +388,21 @@ async fn gather(
     window: Deadline,
 ) -> Vec<Renewal> {
     let mut tick = std::pin::pin!(clock::tick(PUNCTUAL_WINDOW));
-    let mut patience = first.patience;
+    let mut delay = first.delay;
     let mut waiting = vec![first];
 
     loop {
-        let next = match patience {
-            Patience::None => None,
-            Patience::Window if window.has_passed() => None,
-            Patience::Window => window.limit(queue.recv()).await.ok().flatten(),
-            Patience::Punctual => tokio::select! {
+        let next = match delay {
+            RenewalDelay::None => None,
+            RenewalDelay::Window if window.has_passed() => None,
+            RenewalDelay::Window => window.limit(queue.recv()).await.ok().flatten(),
+            RenewalDelay::Punctual => tokio::select! {
                 () = &mut tick => None,
                 next = queue.recv() => next,
             },
         };
         let Some(next) = next else { break };
-        patience = patience.min(next.patience);
+        delay = delay.min(next.delay);
         waiting.push(next);
     }
 
@@ -412,6 +426,7 @@ async fn in_windows<F: Future<Output = ()>>(
             Some((waiting, (queue, Deadline::after(RENEWAL_WINDOW))))
         },
     );
+
     windows
         .for_each_concurrent(WINDOWS_UNDER_WAY, confirm)
         .await;
@@ -427,11 +442,18 @@ pub(super) async fn acknowledge(
     process: Arc<str>,
 ) {
     let renewed = metrics::counter!("switchboard_lease_renewals_total", "process" => process);
-    let (raft, state, leases, renewed) = (&raft, &state, &leases, &renewed);
-    let undecided_of = move |waiting: Vec<Renewal>| async move {
+
+    // Each window has a future of its own, and all of them borrow these.
+    let raft = &raft;
+    let state = &state;
+    let leases = &leases;
+    let renewed = &renewed;
+
+    let answer_renewals = move |waiting: Vec<Renewal>| async move {
         let led = leases.table().leadership.clone();
         let confirmed = raft.read_index().await.is_ok();
         let confirmed = led.as_ref().filter(|_| confirmed);
+
         let directory = state.read();
         let mut table = leases.table();
         let mut undecided = Vec::new();
@@ -447,11 +469,12 @@ pub(super) async fn acknowledge(
         }
         undecided
     };
+
     in_windows(queue, |waiting| async move {
-        let mut undecided = undecided_of(waiting).await;
+        let mut undecided = answer_renewals(waiting).await;
         while !undecided.is_empty() {
             tokio::time::sleep(DECISION_PAUSE).await;
-            undecided = undecided_of(undecided).await;
+            undecided = answer_renewals(undecided).await;
         }
     })
     .await;
@@ -494,7 +517,7 @@ mod tests {
     async fn stall(leases: &Leases, gap: Duration) {
         let since = Instant::now();
         tokio::time::advance(gap).await;
-        leases.table().excuse(since);
+        leases.table().extend_after_stall(since);
     }
 
     fn settle(
@@ -507,7 +530,7 @@ mod tests {
             epoch,
             handled: 0,
             received,
-            patience: Patience::Window,
+            delay: RenewalDelay::Window,
             answer: oneshot::channel().0,
         };
         let mut table = leases.table();
@@ -523,9 +546,9 @@ mod tests {
             if waiting[0].epoch == 1 {
                 std::future::pending::<()>().await;
             }
-            waiting
-                .into_iter()
-                .for_each(|renewal| renewal.answer.send(Ok(Answer::Gone)).unwrap());
+            for renewal in waiting {
+                renewal.answer.send(Ok(Answer::Gone)).unwrap();
+            }
         });
         let renewing = async {
             assert!(
@@ -613,7 +636,7 @@ mod tests {
         let directory = directory(&["a"]);
         let leases = leading(&directory);
         tokio::time::advance(Duration::from_millis(2900)).await;
-        leases.table().hear(1, Instant::now());
+        leases.table().note_arrival(1, Instant::now());
         tokio::time::advance(Duration::from_millis(200)).await;
         assert!(leases.table().mark_overdue(10));
         assert_eq!(leases.table().still_overdue(), []);
@@ -642,7 +665,8 @@ mod tests {
      {
         let directory = directory(&["a"]);
         let leases = leading(&directory);
-        let (lease, instant) = (Duration::from_secs(3), Duration::from_millis(1));
+        let lease = Duration::from_secs(3);
+        let instant = Duration::from_millis(1);
         let left = || leases.table().leases[&1].deadline - Instant::now();
         stall(&leases, 9 * lease).await;
         assert_eq!(
@@ -676,7 +700,7 @@ mod tests {
         let leases = leading(&directory);
         let lease = Duration::from_secs(3);
         tokio::time::advance(lease / 2).await;
-        leases.table().hear(1, Instant::now());
+        leases.table().note_arrival(1, Instant::now());
         // The majority is slow: the deadline passes, although the gateway is not silent.
         tokio::time::advance(lease / 2).await;
         stall(&leases, 9 * lease).await;
@@ -691,7 +715,7 @@ mod tests {
         let directory = directory(&["a"]);
         let leases = leading(&directory);
         for _ in 0..2 {
-            leases.table().hear(1, Instant::now());
+            leases.table().note_arrival(1, Instant::now());
             // The majority is slow, so no renewal is acknowledged. Then the leader stalls, and the
             // next renewal waits unread.
             tokio::time::advance(Duration::from_secs(2)).await;
@@ -715,7 +739,7 @@ mod tests {
             epoch: 1,
             handled: 0,
             received: Instant::now(),
-            patience: Patience::Window,
+            delay: RenewalDelay::Window,
             answer: oneshot::channel().0,
         };
         let refused = Some(Err(Failure::NotLeader { leader: None }));

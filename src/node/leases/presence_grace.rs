@@ -24,7 +24,9 @@ impl Expiry {
     /// Removes the members whose grace is over, while this node leads.
     pub(crate) async fn drop_members(self) {
         let mut graces = Graces::new();
-        let (mut ended, mut ticks) = (self.state.session_ends(), self.leases.ticks(TICK));
+        let mut ended = self.state.session_ends();
+        let mut ticks = self.leases.ticks(TICK);
+
         loop {
             let leads = self.leases.table().leadership.is_some();
             graces = if leads {
@@ -32,18 +34,17 @@ impl Expiry {
             } else {
                 Graces::new()
             };
+
             let mut proposals = Vec::new();
-            for ((epoch, app), _) in graces
-                .iter()
-                .filter(|(_, end)| end.has_passed())
-                .take(AT_ONCE_MAX)
-            {
+            let expired = graces.iter().filter(|(_, end)| end.has_passed());
+            for ((epoch, app), _) in expired.take(AT_ONCE_MAX) {
                 let command = AppCommand::DropMembers {
                     app: Arc::clone(app),
                     epoch: *epoch,
                 };
                 proposals.push(self.proposals.propose(Command::App(command)));
             }
+
             if proposals.is_empty() {
                 let next = graces
                     .values()
@@ -75,5 +76,6 @@ fn current(directory: &Directory, known: &Graces) -> Graces {
             .unwrap_or_else(|| Deadline::after(Duration::from_millis(grace_ms.into())));
         (absent, end)
     };
+
     directory.absent_members().map(with_end).collect()
 }

@@ -65,13 +65,16 @@ impl ReleaseCallbacks {
     /// Follows the changes, and sends callbacks while this node leads.
     pub(crate) async fn run(self) {
         let mut cursor = self.hub.follow().borrow().applied;
-        let (mut queue, mut in_flight) = (ReleaseQueue::default(), FuturesUnordered::new());
+        let mut queue = ReleaseQueue::default();
+        let mut in_flight = FuturesUnordered::new();
+
         loop {
             while in_flight.len() < IN_FLIGHT_MAX
                 && let Some((epoch, callback)) = queue.next()
             {
                 in_flight.push(self.post(epoch, callback));
             }
+
             tokio::select! {
                 first = self.hub.next_release() => {
                     cursor = self.enqueue_requests(cursor.max(first.saturating_sub(1)), &mut queue);
@@ -95,10 +98,14 @@ impl ReleaseCallbacks {
             cursor = last.revision;
             let events: Vec<_> = changes.iter().map(|change| change.events()).collect();
             for event in events.iter().flat_map(|events| events.iter()) {
-                if let Event::ReleaseAsked { id, release, .. } = event
-                    && let Some(url) = self.deliver_url(id.epoch)
-                    && !queue.add(*id, url, release)
-                {
+                let Event::ReleaseAsked { id, release, .. } = event else {
+                    continue;
+                };
+                let Some(url) = self.deliver_url(id.epoch) else {
+                    continue;
+                };
+
+                if !queue.add(*id, url, release) {
                     self.count("dropped", 1);
                 }
             }
@@ -114,13 +121,9 @@ impl ReleaseCallbacks {
 
     /// Callback URL of a custom gateway.
     fn deliver_url(&self, epoch: Epoch) -> Option<Arc<str>> {
-        self.state
-            .read()
-            .session(epoch)?
-            .session
-            .addresses
-            .deliver_url
-            .clone()
+        let directory = self.state.read();
+        let live = directory.session(epoch)?;
+        live.session.addresses.deliver_url.clone()
     }
 
     /// Sends one callback. Returns whether the gateway answered.
@@ -134,6 +137,7 @@ impl ReleaseCallbacks {
         let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+
         match self
             .http
             .request(Method::POST, &url, headers, body.into(), CALLBACK_TIMEOUT)
@@ -175,17 +179,14 @@ struct ReleaseQueue {
 impl ReleaseQueue {
     /// Queues a request. Returns `false` if there is no room.
     fn add(&mut self, id: ConnectionId, url: Arc<str>, release: &Release) -> bool {
-        let has_room = self.callbacks.item_count() < WAITING_MAX;
-        if has_room {
-            self.callbacks.push(
-                id.epoch,
-                ReleaseCallback {
-                    url,
-                    request: ReleaseRequest::new(id, release),
-                },
-            );
+        if self.callbacks.item_count() >= WAITING_MAX {
+            return false;
         }
-        has_room
+
+        let request = ReleaseRequest::new(id, release);
+        self.callbacks
+            .push(id.epoch, ReleaseCallback { url, request });
+        true
     }
 
     /// Takes the next callback. The caller reports its result with [`Self::complete`].

@@ -15,9 +15,9 @@ const RELEASES_MAX: usize = 1000;
 
 /// Oldest request that a gateway has not handled, and the time at which this leader first saw it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Lag(Option<(Revision, Instant)>);
+pub(super) struct ReleaseLag(Option<(Revision, Instant)>);
 
-impl Lag {
+impl ReleaseLag {
     /// Updates the oldest unhandled request. Returns the time for which the gateway has been
     /// behind.
     pub(super) fn note(&mut self, oldest: Option<Revision>, now: Instant) -> Duration {
@@ -28,6 +28,7 @@ impl Lag {
             }
             (_, Some(oldest)) => Some((oldest, now)),
         };
+
         self.0.map_or(Duration::ZERO, |(_, since)| {
             now.saturating_duration_since(since)
         })
@@ -35,19 +36,21 @@ impl Lag {
 }
 
 /// Release requests to a session, and the revision of the oldest unhandled one.
-pub(super) fn asked_of(
+pub(super) fn requests_of(
     directory: &Directory,
     epoch: Epoch,
     handled: Revision,
 ) -> (Vec<(ConnectionId, Release)>, Option<Revision>) {
     let mut oldest = None;
-    let asked = directory.asked(epoch).take(RELEASES_MAX).map(|asked| {
+    let mut requests = Vec::new();
+
+    for asked in directory.asked(epoch).take(RELEASES_MAX) {
         if asked.since > handled {
             oldest = Some(oldest.unwrap_or(asked.since).min(asked.since));
         }
-        (asked.id, asked.release.clone())
-    });
-    (asked.collect(), oldest)
+        requests.push((asked.id, asked.release.clone()));
+    }
+    (requests, oldest)
 }
 
 #[cfg(test)]
@@ -56,7 +59,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_request_counts_until_it_is_handled() {
-        let (mut lag, second) = (Lag::default(), Duration::from_secs(1));
+        let mut lag = ReleaseLag::default();
+        let second = Duration::from_secs(1);
         let now = Instant::now();
         assert_eq!(lag.note(None, now), Duration::ZERO);
         assert_eq!(lag.note(Some(7), now), Duration::ZERO);

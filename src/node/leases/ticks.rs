@@ -24,6 +24,7 @@ impl LeaderTicks {
         } else {
             FOLLOWER_PERIOD
         };
+
         tokio::select! {
             () = clock::tick(period) => {}
             Ok(()) = self.leads.changed() => {}

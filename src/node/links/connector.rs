@@ -34,28 +34,31 @@ impl raft::Connect for Connector {
                 peer,
                 relayed,
             } = routed;
+
             if let Some(peer) = peer.filter(|peer| peer.role != PeerRole::Node) {
                 let why = format!(
                     "{peer} answers at {address}, and only directory nodes replicate the log"
                 );
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
             }
+
             if !relayed {
                 return Ok(Box::new(stream) as Box<dyn raft::Stream>);
             }
+
             let end = Box::pin(sleep(random::jittered(RELAYED_FOR, 0.3)));
-            Ok(Box::new(RelayedStream { stream, end }) as Box<dyn raft::Stream>)
+            Ok(Box::new(RelayedLink { stream, end }) as Box<dyn raft::Stream>)
         })
     }
 }
 
 /// Link through a third node, which ends by itself.
-struct RelayedStream {
+struct RelayedLink {
     stream: Stream,
     end: Pin<Box<Sleep>>,
 }
 
-impl AsyncRead for RelayedStream {
+impl AsyncRead for RelayedLink {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -71,7 +74,7 @@ impl AsyncRead for RelayedStream {
     }
 }
 
-impl AsyncWrite for RelayedStream {
+impl AsyncWrite for RelayedLink {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -33,13 +33,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::leases::crash_detection::{StreamSessions, Suspects};
+use crate::leases::crash_detection::{LinkSessions, Suspects};
 use crate::requests::{Requests, StartedRequest};
-use relay::Relay;
+use relay::{Relay, RelayRequest};
 use watch::Watches;
 
 /// Maximum concurrent links. Each gateway holds up to four, each node a handful.
-const STREAMS_MAX: usize = 8192;
+const LINKS_MAX: usize = 8192;
 
 /// Maximum requests in flight on one link. The node reads on when some are answered.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
@@ -49,8 +49,8 @@ const ANSWERS_MAX: usize = 256;
 
 /// Maximum callers that have not said who they are, in all and from one address. Strangers take no
 /// more than that, each for a few seconds.
-const STRANGERS_MAX: usize = 2048;
-const STRANGERS_PER_ADDRESS_MAX: u32 = 256;
+const UNIDENTIFIED_MAX: usize = 2048;
+const UNIDENTIFIED_PER_ADDRESS_MAX: u32 = 256;
 
 /// Longest time for a write. A caller that takes longer does not read.
 const WRITE_STALL: Duration = Duration::from_secs(5);
@@ -116,7 +116,8 @@ impl Refusals {
                 | io::ErrorKind::BrokenPipe
                 | io::ErrorKind::TimedOut
         ) {
-            return tracing::debug!(%from, %error, "a caller has left before its greeting");
+            tracing::debug!(%from, %error, "a caller has left before its greeting");
+            return;
         }
 
         let mut logged = self
@@ -124,6 +125,7 @@ impl Refusals {
             .lock()
             .expect("no code panics while holding this lock");
         logged.retain(|_, at| at.elapsed() < REFUSAL_LOGGED_EVERY);
+
         let why = error.to_string();
         if logged.len() < REFUSALS_LOGGED_MAX && !logged.contains_key(&why) {
             tracing::info!(%from, %error, "a peer stream was refused");
@@ -135,19 +137,22 @@ impl Refusals {
 impl PeerListener {
     /// Accepts links until `stop`, then closes all of them.
     pub(super) async fn serve(self, listener: Listener, stop: CancellationToken) {
-        let mut streams = JoinSet::new();
-        let strangers = CallerLimit::new(STRANGERS_MAX, STRANGERS_PER_ADDRESS_MAX);
+        let mut links = JoinSet::new();
+        let unidentified = CallerLimit::new(UNIDENTIFIED_MAX, UNIDENTIFIED_PER_ADDRESS_MAX);
+
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                Some(_) = streams.join_next() => {}
-                (stream, from) = listener.accept(), if streams.len() < STREAMS_MAX => {
-                    let Some(permit) = strangers.take(from.ip()) else {
+                Some(_) = links.join_next() => {}
+                (stream, from) = listener.accept(), if links.len() < LINKS_MAX => {
+                    let Some(permit) = unidentified.take(from.ip()) else {
                         telemetry::peer_refused(&self.api.limits.process, &io::ErrorKind::QuotaExceeded.into());
                         continue;
                     };
-                    let (this, stop) = (self.clone(), stop.clone());
-                    streams.spawn(async move {
+
+                    let this = self.clone();
+                    let stop = stop.clone();
+                    links.spawn(async move {
                         let greeted = match greet(stream, &this.identity, this.cluster()).await {
                             Ok(greeted) => greeted,
                             Err(error) => {
@@ -156,7 +161,8 @@ impl PeerListener {
                             }
                         };
                         drop(permit);
-                        if let Err(error) = this.serve_stream(greeted, from, stop).await {
+
+                        if let Err(error) = this.serve_link(greeted, from, stop).await {
                             tracing::debug!(%from, %error, "a peer stream ended");
                         }
                     });
@@ -174,7 +180,7 @@ impl PeerListener {
         })
     }
 
-    async fn serve_stream(
+    async fn serve_link(
         &self,
         greeted: IncomingLink,
         from: SocketAddr,
@@ -182,7 +188,7 @@ impl PeerListener {
     ) -> io::Result<()> {
         let (hello, caller, version, reader, writer) = match greeted {
             IncomingLink::Raft(stream) => {
-                let _on_them = self.threads.enter();
+                let _log_runtime = self.threads.enter();
                 self.raft.accept(Box::new(net::moved_here(stream)?));
                 return Ok(());
             }
@@ -199,15 +205,16 @@ impl PeerListener {
                 writer,
             } => (hello, caller, version, reader, writer),
         };
+
         let Hello { from, purpose, .. } = hello;
         tracing::debug!(%from, ?purpose, "a peer stream begins");
         match purpose {
-            Purpose::Control => self.keep((caller, version), reader, writer).await,
+            Purpose::Control => self.serve_control(caller, version, reader, writer).await,
             Purpose::Leases => {
                 let this = self.clone();
-                self.on_threads(async move {
+                self.on_log_runtime(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    this.keep((caller, version), reader, writer).await
+                    this.serve_control(caller, version, reader, writer).await
                 })
                 .await
             }
@@ -217,13 +224,14 @@ impl PeerListener {
                 hops,
                 within_ms,
             } => {
-                let (relay, within) = (self.relay.clone(), Duration::from_millis(within_ms.into()));
+                let relay = self.relay.clone();
+                let within = Duration::from_millis(within_ms.into());
+                let request = RelayRequest { to, hops, within };
+
                 // Leases and the log's own links may depend on this one.
-                self.on_threads(async move {
+                self.on_log_runtime(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    relay
-                        .serve((&to, hops, within), version, reader, writer)
-                        .await
+                    relay.serve(&request, version, reader, writer).await
                 })
                 .await
             }
@@ -239,7 +247,7 @@ impl PeerListener {
     }
 
     /// Serves a link on the runtime of the log.
-    async fn on_threads(
+    async fn on_log_runtime(
         &self,
         serve: impl Future<Output = io::Result<()>> + Send + 'static,
     ) -> io::Result<()> {
@@ -250,40 +258,44 @@ impl PeerListener {
 
     /// Serves requests. When the link ends, reports its sessions as suspects, because their
     /// process may be gone.
-    async fn keep(
+    async fn serve_control(
         &self,
-        (caller, version): (Option<PeerName>, u8),
+        caller: Option<PeerName>,
+        version: u8,
         reader: FrameReader<ReadHalf>,
         writer: WriteHalf,
     ) -> io::Result<()> {
-        let mut kept = StreamSessions::default();
-        let ended = own_wakes::absorbing(pin!(self.control(
+        let mut sessions = LinkSessions::default();
+        let ended = own_wakes::absorbing(pin!(self.answer_requests(
             caller.as_ref(),
             version,
             reader,
             writer,
-            &mut kept
+            &mut sessions
         )))
         .await;
-        self.suspects.tell(kept);
+
+        self.suspects.report(sessions);
         ended
     }
 
     /// Reads requests, begins them in order, and writes each answer as soon as it is there. Records
-    /// the sessions that depend on the link in `kept`.
-    async fn control(
+    /// the sessions that depend on the link in `sessions`.
+    async fn answer_requests(
         &self,
         caller: Option<&PeerName>,
         version: u8,
         mut reader: FrameReader<ReadHalf>,
         writer: WriteHalf,
-        kept: &mut StreamSessions,
+        sessions: &mut LinkSessions,
     ) -> io::Result<()> {
         let (answers, mut queue) = mpsc::channel(ANSWERS_MAX);
         // A batch only waits for its entry, which is worth no task.
-        let (mut batches, mut others) = (FuturesUnordered::new(), JoinSet::new());
+        let mut batches = FuturesUnordered::new();
+        let mut others = JoinSet::new();
         let writing = framed::write_all(writer, &mut queue, WRITE_STALL);
         tokio::pin!(writing);
+
         loop {
             tokio::select! {
                 written = &mut writing => return written,
@@ -291,13 +303,15 @@ impl PeerListener {
                 Some(_) = others.join_next() => {}
                 frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if batches.len() + others.len() < REQUESTS_IN_FLIGHT_MAX => {
                     let Some(RequestFrame { id, request }) = frame? else { return Ok(()) };
-                    kept.note(&request);
+                    sessions.note(&request);
+
                     let begun = check_name(caller, &request).and_then(|()| self.requests.begin(request));
                     if let Ok(StartedRequest::Batch(..)) = begun {
-                        batches.push(answer(&self.requests, (id, version), begun, &answers));
+                        batches.push(answer(&self.requests, id, version, begun, &answers));
                     } else {
-                        let (requests, answers) = (self.requests.clone(), answers.clone());
-                        others.spawn(async move { answer(&requests, (id, version), begun, &answers).await });
+                        let requests = self.requests.clone();
+                        let answers = answers.clone();
+                        others.spawn(async move { answer(&requests, id, version, begun, &answers).await });
                     }
                 }
             }
@@ -308,7 +322,8 @@ impl PeerListener {
 /// Completes the request with this number, for a caller that speaks this version.
 async fn answer(
     requests: &Requests,
-    (id, version): (u64, u8),
+    id: u64,
+    version: u8,
     begun: Result<StartedRequest, Failure>,
     answers: &mpsc::Sender<Encoded<Reply>>,
 ) {
@@ -316,6 +331,7 @@ async fn answer(
         Ok(begun) => requests.finish(begun, version).await,
         Err(failure) => Err(requests.refuse(failure).await),
     };
+
     let answer = Reply {
         response: Response { id, result },
         term: Some(Term(requests.raft.term())),

@@ -19,7 +19,7 @@ use crate::log::replicated::ReplicatedDirectory;
 use crate::requests::members;
 
 /// Maximum relayed links. Each process that lost another one needs a handful.
-const STREAMS_MAX: usize = 2048;
+const LINKS_MAX: usize = 2048;
 
 /// Longest time to reach the other process, whatever the caller asks for.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -29,7 +29,18 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Bytes of the buffer for each direction.
-const BUFFER: usize = 16 << 10;
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// Request of a caller for a relayed link.
+#[derive(Debug)]
+pub(crate) struct RelayRequest {
+    /// Peer address of the other process.
+    pub(crate) to: String,
+    /// Further nodes that may relay the link.
+    pub(crate) hops: u8,
+    /// Time that the caller allows for reaching the other process.
+    pub(crate) within: Duration,
+}
 
 /// Relay that copies bytes between two links.
 #[derive(Debug, Clone)]
@@ -38,7 +49,7 @@ pub(crate) struct Relay {
     state: Arc<ReplicatedDirectory>,
     routes: Routes,
     identity: Arc<Identity>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Relay {
@@ -53,58 +64,51 @@ impl Relay {
             state,
             routes,
             identity,
-            places: Arc::new(Semaphore::new(STREAMS_MAX)),
+            permits: Arc::new(Semaphore::new(LINKS_MAX)),
         }
     }
 
-    /// Connects the caller to the process at `to`, and copies data between them until both have
+    /// Connects the caller to the requested process, and copies data between them until both have
     /// ended.
     pub(crate) async fn serve(
         &self,
-        (to, hops, within): (&str, u8, Duration),
+        request: &RelayRequest,
         version: u8,
         reader: FrameReader<ReadHalf>,
         mut writer: WriteHalf,
     ) -> io::Result<()> {
-        let refuse = |why: String| HelloAnswer::Refused { why };
-        let _place = self.places.try_acquire();
-        let reached = match &_place {
-            Ok(_) if self.is_ours(to) => {
-                let deadline = Deadline::after(within.min(CONNECT_MAX));
-                let reached = self.routes.connect_within(to, hops, deadline).await;
-                reached.map_err(|error| {
-                    refuse(format!("{} can't reach {to}: {error}", self.identity.name))
-                })
-            }
-            Ok(_) => Err(refuse(format!(
-                "{} knows no process at {to}",
-                self.identity.name
-            ))),
-            Err(_) => Err(refuse(format!(
-                "{} passes on {STREAMS_MAX} streams already",
-                self.identity.name
-            ))),
+        let to = request.to.as_str();
+        let name = &self.identity.name;
+        let permit = self.permits.try_acquire();
+
+        let reached = if permit.is_err() {
+            Err(format!("{name} passes on {LINKS_MAX} streams already"))
+        } else if self.is_ours(to) {
+            let deadline = Deadline::after(request.within.min(CONNECT_MAX));
+            let reached = self.routes.connect_within(to, request.hops, deadline).await;
+            reached.map_err(|error| format!("{name} can't reach {to}: {error}"))
+        } else {
+            Err(format!("{name} knows no process at {to}"))
         };
-        let (answer, reached) = match reached {
-            Ok(reached) => (self.accept(version), Some(reached)),
-            Err(refused) => (refused, None),
+        let reached = match reached {
+            Ok(reached) => reached,
+            Err(why) => return framed::write(&mut writer, &HelloAnswer::Refused { why }).await,
         };
-        framed::write(&mut writer, &answer).await?;
-        let Some(reached) = reached else {
-            return Ok(());
-        };
-        let (from_them, to_them) = reached.stream.into_split();
+        framed::write(&mut writer, &self.accept(version)).await?;
+
+        let (from_target, to_target) = reached.stream.into_split();
         let (from_caller, early) = reader.into_parts();
-        let spoke = Mutex::new(Instant::now());
+        let last_active = Mutex::new(Instant::now());
         let both = async {
             tokio::join!(
-                pass_on(early, from_caller, to_them, &spoke),
-                pass_on(Bytes::new(), from_them, writer, &spoke)
+                forward(early, from_caller, to_target, &last_active),
+                forward(Bytes::new(), from_target, writer, &last_active)
             )
         };
+
         tokio::select! {
             (there, back) = both => there.and(back),
-            () = idle(&spoke) => Err(io::Error::new(io::ErrorKind::TimedOut, "a relayed stream was idle for too long")),
+            () = idle(&last_active) => Err(io::Error::new(io::ErrorKind::TimedOut, "a relayed stream was idle for too long")),
         }
     }
 
@@ -117,6 +121,7 @@ impl Relay {
                 .sessions()
                 .any(|live| live.session.addresses.peer.as_deref() == Some(to))
         };
+
         members::addresses(&self.raft)
             .iter()
             .any(|member| member == to)
@@ -148,32 +153,34 @@ pub(crate) async fn keep_resolving(routes: Routes, state: Arc<ReplicatedDirector
 }
 
 /// Copies `early`, then everything that comes `from` one side, and then its end.
-async fn pass_on(
+async fn forward(
     early: Bytes,
     mut from: ReadHalf,
     mut to: WriteHalf,
-    spoke: &Mutex<Instant>,
+    last_active: &Mutex<Instant>,
 ) -> io::Result<()> {
     to.write_all(&early).await?;
     to.flush().await?;
-    let mut buffer = vec![0; BUFFER];
+
+    let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let read = from.read(&mut buffer).await?;
-        *spoke
+        *last_active
             .lock()
             .expect("no code panics while holding this lock") = Instant::now();
         if read == 0 {
             return to.shutdown().await;
         }
+
         to.write_all(&buffer[..read]).await?;
         to.flush().await?;
     }
 }
 
 /// Resolves after [`IDLE_MAX`] without data in either direction.
-async fn idle(spoke: &Mutex<Instant>) {
+async fn idle(last_active: &Mutex<Instant>) {
     loop {
-        let last = *spoke
+        let last = *last_active
             .lock()
             .expect("no code panics while holding this lock");
         let deadline = Deadline::since(last, IDLE_MAX);

@@ -40,7 +40,7 @@ use stamps::PendingStamps;
 use writer::WatchWriter;
 
 /// Changes that are read from the hub at a time.
-const GATHER: usize = 256;
+const CHANGES_PER_READ: usize = 256;
 
 /// Maximum revisions that a watcher waits for. It learns of further ones with the next stamp.
 const AWAITED_MAX: usize = 1024;
@@ -74,7 +74,7 @@ pub(crate) struct Watches {
 
 /// State of one watch.
 struct Watcher<'a> {
-    of: &'a Watches,
+    watches: &'a Watches,
     writer: WatchWriter,
     /// Revision up to which everything was sent.
     cursor: Revision,
@@ -82,8 +82,10 @@ struct Watcher<'a> {
     awaited: BTreeSet<Revision>,
     interest: Interest,
     stamps: PendingStamps,
-    /// Members and leader that the watcher knows.
-    group: (Vec<String>, Option<Leader>),
+    /// Members that the watcher knows.
+    sent_members: Vec<String>,
+    /// Leader that the watcher knows.
+    sent_leader: Option<Leader>,
     position: watch::Receiver<Position>,
     restarts: u64,
     lag: Histogram,
@@ -104,6 +106,7 @@ impl Watches {
         let mut writer = WatchWriter::new(writer);
         self.catch_up(version, &mut writer).await?;
         let asks_for_topics = version >= TOPIC_REQUESTS && asks_for_topics(&mut requests).await?;
+
         let position = self.hub.follow();
         let restarts = position.borrow().restarts;
         let cursor = match start {
@@ -112,24 +115,27 @@ impl Watches {
         };
         let lag = metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process));
         let mut watcher = Watcher {
-            of: self,
+            watches: self,
             writer,
             cursor,
             awaited: BTreeSet::new(),
             interest: Interest::new(&self.hub.interests, asks_for_topics),
             stamps: PendingStamps::default(),
-            group: (Vec::new(), None),
+            sent_members: Vec::new(),
+            sent_leader: None,
             position,
             restarts,
             lag,
             version,
             access: SentAccess::new(version),
         };
+
         match start {
             WatchFrom::Snapshot => watcher.send_snapshot(true, !asks_for_topics).await?,
             WatchFrom::Sessions => watcher.send_snapshot(false, !asks_for_topics).await?,
             WatchFrom::After(_) => {}
         }
+
         let ended = watcher.follow(&mut requests).await;
         while watcher.interest.forget_some() {
             tokio::task::yield_now().await;
@@ -155,12 +161,10 @@ impl Watches {
             }
         };
         tokio::pin!(confirmed);
+
         loop {
-            match deadline
-                .min(Deadline::after(PROGRESS_EVERY))
-                .limit(&mut confirmed)
-                .await
-            {
+            let next_heartbeat = deadline.min(Deadline::after(PROGRESS_EVERY));
+            match next_heartbeat.limit(&mut confirmed).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => return writer.end(&why).await,
                 Err(_) if deadline.has_passed() => return writer.end(UNCONFIRMED).await,
@@ -177,23 +181,27 @@ impl Watches {
 impl Watcher<'_> {
     /// Sends the current state from a frozen copy, in chunks, with or without these two parts.
     async fn send_snapshot(&mut self, with_connections: bool, with_topics: bool) -> io::Result<()> {
-        let frozen = self.of.state.frozen();
+        let frozen = self.watches.state.frozen();
         self.send_access().await?;
         self.writer
-            .send(snapshot::sessions(&frozen, self.of.state.urls()))
+            .send(snapshot::sessions(&frozen, self.watches.state.urls()))
             .await?;
         if let Some(attachments) = snapshot::attachments(&frozen) {
             self.writer.send(attachments).await?;
         }
-        let topics = with_topics.then(|| snapshot::all_topics(&frozen, self.version >= APPS));
-        for chunk in topics.into_iter().flatten() {
-            self.writer.send(chunk).await?;
+
+        if with_topics {
+            for chunk in snapshot::all_topics(&frozen, self.version >= APPS) {
+                self.writer.send(chunk).await?;
+            }
         }
+
         let mut after = None;
         while with_connections && let Some((last, chunk)) = snapshot::chunk(&frozen, after) {
             self.writer.send(chunk).await?;
             after = Some(last);
         }
+
         self.cursor = frozen.revision();
         self.writer
             .send(WatchFrame::SnapshotEnd {
@@ -204,21 +212,21 @@ impl Watcher<'_> {
 
     /// Sends changes as they come, and answers requests. All frames of one turn share a write.
     async fn follow(&mut self, requests: &mut FrameReader<ReadHalf>) -> io::Result<()> {
-        let mut status = self.of.raft.status_changes();
+        let mut status = self.watches.raft.status_changes();
         status.mark_changed();
-        let (mut echo, mut is_silent) = (None, false);
+        let mut echo = None;
+        let mut is_silent = false;
+
         loop {
-            if self
-                .of
-                .confirmed
-                .age()
-                .is_none_or(|age| age > self.of.confirm_within)
-            {
+            let age = self.watches.confirmed.age();
+            if age.is_none_or(|age| age > self.watches.confirm_within) {
                 return self.writer.end(UNCONFIRMED).await;
             }
+
             self.send_changes(Revision::MAX).await?;
             let is_awaited = self.awaited.extract_if(..=self.cursor, |_| true).count() > 0;
-            if std::mem::take(&mut is_silent) || is_awaited || echo.is_some() {
+            if is_silent || is_awaited || echo.is_some() {
+                is_silent = false;
                 self.writer
                     .send(WatchFrame::Progress {
                         revision: self.cursor,
@@ -227,6 +235,7 @@ impl Watcher<'_> {
                     .await?;
             }
             self.writer.flush().await?;
+
             let follows_all = !self.interest.is_filtering() || !self.awaited.is_empty();
             tokio::select! {
                 Ok(()) = self.position.changed(), if follows_all => {}
@@ -237,13 +246,13 @@ impl Watcher<'_> {
                 },
                 request = next_request(requests, self.version) => {
                     let Some(request) = request? else { return Ok(()) };
-                    self.take(request).await?;
+                    self.handle(request).await?;
                     while self.version >= WATCH_REQUESTS && let Some(request) = requests.buffered()? {
-                        self.take(request).await?;
+                        self.handle(request).await?;
                         tokio::task::consume_budget().await;
                     }
                 }
-                stamp = self.stamps.confirmed(self.of) => echo = Some(stamp),
+                stamp = self.stamps.confirmed(self.watches) => echo = Some(stamp),
                 () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => is_silent = true,
             }
         }
@@ -251,28 +260,30 @@ impl Watcher<'_> {
 
     /// Sends the changes of the members and of the leader.
     async fn send_group(&mut self) -> io::Result<()> {
-        if let Some(why) = members::shut_out(&self.of.raft) {
+        if let Some(why) = members::shut_out(&self.watches.raft) {
             return self.writer.end(&why).await;
         }
-        let members = members::addresses(&self.of.raft);
-        if members != self.group.0 {
+
+        let members = members::addresses(&self.watches.raft);
+        if members != self.sent_members {
             self.writer
                 .send(WatchFrame::Members(members.clone()))
                 .await?;
-            self.group.0 = members;
+            self.sent_members = members;
         }
-        if let Some(leader) = members::leader(&self.of.raft)
+
+        if let Some(leader) = members::leader(&self.watches.raft)
             && self.version >= LIVELY
-            && self.group.1.as_ref() != Some(&leader)
+            && self.sent_leader.as_ref() != Some(&leader)
         {
-            self.group.1 = Some(leader.clone());
+            self.sent_leader = Some(leader.clone());
             self.writer.send(WatchMessage::Leader(leader)).await?;
         }
         Ok(())
     }
 
-    async fn take(&mut self, request: WatchRequest) -> io::Result<()> {
-        let state = &self.of.state;
+    async fn handle(&mut self, request: WatchRequest) -> io::Result<()> {
+        let state = &self.watches.state;
         match request {
             WatchRequest::Stamp(stamp) => self.stamps.add(stamp, true),
             WatchRequest::IdleStamp(stamp) => self.stamps.add(stamp, false),
@@ -293,7 +304,9 @@ impl Watcher<'_> {
                     whom,
                     keep.then_some(&mut self.interest),
                 );
-                if let Some(gap) = gap.filter(|_| self.version >= DETACHED_CLIENTS) {
+                if let Some(gap) = gap
+                    && self.version >= DETACHED_CLIENTS
+                {
                     self.answer(WatchAnswer::FormerGap(gap)).await?;
                 }
                 self.answer(found).await?;
@@ -332,11 +345,13 @@ impl Watcher<'_> {
             WatchAnswer::Found { users, .. } => users.revision,
             WatchAnswer::TooMany | WatchAnswer::FormerGap(_) => self.cursor,
         };
+
         if revision < self.cursor {
             return self.writer.end("this node is behind the watcher").await;
         }
+
         if revision > self.cursor {
-            self.of.hub.reached(revision).await;
+            self.watches.hub.reached(revision).await;
             self.send_changes(revision).await?;
         }
         self.writer.send(WatchMessage::Answer(answer)).await
@@ -345,7 +360,11 @@ impl Watcher<'_> {
     /// Sends the changes of revocations, keys, apps and rules.
     async fn send_access(&mut self) -> io::Result<()> {
         self.access
-            .update(&self.of.state, &self.of.app_secrets, &mut self.writer)
+            .update(
+                &self.watches.state,
+                &self.watches.app_secrets,
+                &mut self.writer,
+            )
             .await
     }
 
@@ -353,7 +372,7 @@ impl Watcher<'_> {
     async fn send_changes(&mut self, limit: Revision) -> io::Result<()> {
         // A routed change wakes its watchers before it moves the position.
         let routed = if self.interest.is_filtering() {
-            self.of.hub.interests.latest()
+            self.watches.hub.interests.latest()
         } else {
             0
         };
@@ -361,9 +380,11 @@ impl Watcher<'_> {
         if restarts != self.restarts {
             return self.writer.end("this node installed a snapshot").await;
         }
+
         // Revocations and keys go first, so that a watcher at a revision knows all tokens and keys
         // revoked before it.
         self.send_access().await?;
+
         let until = applied.max(routed).min(limit);
         if self.cursor < until {
             self.lag.record((until - self.cursor) as f64);
@@ -384,7 +405,7 @@ impl Watcher<'_> {
 
     /// Sends some of the retained changes after the cursor, up to `until`.
     async fn send_retained(&mut self, until: Revision) -> io::Result<()> {
-        let mut changes = match self.of.hub.after(self.cursor, GATHER) {
+        let mut changes = match self.watches.hub.after(self.cursor, CHANGES_PER_READ) {
             Ok(changes) => changes,
             Err(CompactedError { floor }) => {
                 let why = "the watcher needs changes that are no longer retained";
@@ -394,22 +415,24 @@ impl Watcher<'_> {
                     .await;
             }
         };
+
         changes.retain(|change| change.revision <= until);
         for change in &changes {
             self.writer.send_frame(&change.frame()).await?;
         }
-        self.cursor = changes.get(GATHER - 1).map_or(until, |last| last.revision);
+
+        // After a full read, more changes up to `until` may follow.
+        self.cursor = changes
+            .get(CHANGES_PER_READ - 1)
+            .map_or(until, |last| last.revision);
         Ok(())
     }
 }
 
 /// Reads the first request of a watcher, which says whether it asks for the topics that it needs.
 async fn asks_for_topics(from: &mut FrameReader<ReadHalf>) -> io::Result<bool> {
-    match Deadline::after(BEGIN_WITHIN)
-        .limit(from.next())
-        .await
-        .map_err(|_| io::ErrorKind::TimedOut)??
-    {
+    let first = Deadline::after(BEGIN_WITHIN).limit(from.next()).await;
+    match first.map_err(|_| io::ErrorKind::TimedOut)?? {
         Some(WatchRequest::Begin { asks_for_topics }) => Ok(asks_for_topics),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
@@ -423,11 +446,10 @@ async fn next_request(
     from: &mut FrameReader<ReadHalf>,
     version: u8,
 ) -> io::Result<Option<WatchRequest>> {
-    match version {
-        WATCH_REQUESTS.. => from.next().await,
-        _ => Ok(from
-            .next()
-            .await?
-            .map(|Stamp(stamp)| WatchRequest::Stamp(stamp))),
+    if version >= WATCH_REQUESTS {
+        return from.next().await;
     }
+
+    let stamp = from.next().await?;
+    Ok(stamp.map(|Stamp(stamp)| WatchRequest::Stamp(stamp)))
 }

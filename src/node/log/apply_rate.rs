@@ -26,8 +26,9 @@ pub(crate) struct ApplyRate {
 impl ApplyRate {
     /// Records that applying `ops` operations took `took`.
     pub(crate) fn applied(&self, ops: usize, took: Duration) {
-        let each =
-            nanos(took / u32::try_from(ops.max(1)).unwrap_or(u32::MAX)).min(nanos(AHEAD / SLOWEST));
+        let ops = u32::try_from(ops.max(1)).unwrap_or(u32::MAX);
+        let each = nanos(took / ops).min(nanos(AHEAD / SLOWEST));
+
         // Only one task writes, so no update gets lost in between.
         let former = self.nanos_per_op.load(Ordering::Relaxed);
         self.nanos_per_op
@@ -51,25 +52,37 @@ mod tests {
 
     #[test]
     fn as_much_is_under_way_as_is_soon_applied() {
-        let pace = ApplyRate::default();
-        assert!(pace.ops_max() > 1_000_000, "nothing is known yet");
-        (0..100).for_each(|_| pace.applied(1000, Duration::from_millis(1)));
+        let apply_rate = ApplyRate::default();
+        assert!(apply_rate.ops_max() > 1_000_000, "nothing is known yet");
+        for _ in 0..100 {
+            apply_rate.applied(1000, Duration::from_millis(1));
+        }
         assert!(
-            (150_000..170_000).contains(&pace.ops_max()),
+            (150_000..170_000).contains(&apply_rate.ops_max()),
             "{}",
-            pace.ops_max()
+            apply_rate.ops_max()
         );
-        (0..100).for_each(|_| pace.applied(1000, Duration::from_millis(100)));
-        assert!((1500..1700).contains(&pace.ops_max()), "{}", pace.ops_max());
+        for _ in 0..100 {
+            apply_rate.applied(1000, Duration::from_millis(100));
+        }
+        assert!(
+            (1500..1700).contains(&apply_rate.ops_max()),
+            "{}",
+            apply_rate.ops_max()
+        );
     }
 
     #[test]
     fn a_process_that_stood_still_goes_on_as_before() {
-        let pace = ApplyRate::default();
-        (0..100).for_each(|_| pace.applied(1000, Duration::from_millis(1)));
-        pace.applied(1, Duration::from_secs(3600));
-        assert!(pace.ops_max() > 400, "{}", pace.ops_max());
-        (0..100).for_each(|_| pace.applied(1000, Duration::from_millis(1)));
-        assert!(pace.ops_max() > 100_000, "{}", pace.ops_max());
+        let apply_rate = ApplyRate::default();
+        for _ in 0..100 {
+            apply_rate.applied(1000, Duration::from_millis(1));
+        }
+        apply_rate.applied(1, Duration::from_secs(3600));
+        assert!(apply_rate.ops_max() > 400, "{}", apply_rate.ops_max());
+        for _ in 0..100 {
+            apply_rate.applied(1000, Duration::from_millis(1));
+        }
+        assert!(apply_rate.ops_max() > 100_000, "{}", apply_rate.ops_max());
     }
 }

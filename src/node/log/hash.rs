@@ -25,7 +25,7 @@ const EVERY: Revision = 1 << 19;
 pub(crate) struct StateHasher {
     state: Arc<ReplicatedDirectory>,
     waiting: Semaphore,
-    at_work: tokio::sync::Mutex<()>,
+    running: tokio::sync::Mutex<()>,
     /// Latest hash, because clients ask an idle cluster for the same one repeatedly.
     newest: Mutex<Option<StateHash>>,
 }
@@ -35,21 +35,21 @@ impl StateHasher {
         Self {
             state,
             waiting: Semaphore::new(WAITING_MAX),
-            at_work: tokio::sync::Mutex::default(),
+            running: tokio::sync::Mutex::default(),
             newest: Mutex::default(),
         }
     }
 
     /// Returns the hash of the current state, or of exactly the requested revision after waiting at
     /// most `within` for it.
-    pub(crate) async fn hash(&self, ask: StateHashRequest) -> Result<StateHash, StateError> {
-        let _one_of_few = self.waiting.try_acquire().map_err(|_| StateError::Busy)?;
-        let frozen = match ask.revision {
+    pub(crate) async fn hash(&self, request: StateHashRequest) -> Result<StateHash, StateError> {
+        let _permit = self.waiting.try_acquire().map_err(|_| StateError::Busy)?;
+        let frozen = match request.revision {
             None => self.state.frozen(),
             Some(revision) => match self.state.frozen_at(revision) {
                 StateCopy::Now(frozen) => *frozen,
                 StateCopy::Passed(now) => return Err(StateError::Passed { now }),
-                StateCopy::Later(copy) => match Deadline::after(ask.within).limit(copy).await {
+                StateCopy::Later(copy) => match Deadline::after(request.within).limit(copy).await {
                     Ok(Ok(frozen)) => frozen,
                     Ok(Err(_)) => {
                         return Err(StateError::Passed {
@@ -64,12 +64,14 @@ impl StateHasher {
                 },
             },
         };
-        self.of(frozen, ask.check).await
+
+        self.hash_frozen(frozen, request.check).await
     }
 
-    async fn of(&self, frozen: Directory, check: bool) -> Result<StateHash, StateError> {
-        let _alone = self.at_work.lock().await;
+    async fn hash_frozen(&self, frozen: Directory, check: bool) -> Result<StateHash, StateError> {
+        let _running = self.running.lock().await;
         let revision = frozen.revision();
+
         let known = self.newest().clone();
         let known = known.filter(|newest| {
             newest.revision == revision && (newest.invariants.is_some() || !check)
@@ -77,6 +79,7 @@ impl StateHasher {
         if let Some(known) = known {
             return Ok(known);
         }
+
         // The copy is dropped on that thread as well, which takes milliseconds.
         let hash = threads::apart(move || hash_of(&frozen, check)).await;
         let hash = hash.map_err(|error| {
@@ -94,10 +97,11 @@ impl StateHasher {
 
     /// Shows the hash of each multiple of [`EVERY`] as a metric, so every node shows the same
     /// revisions.
-    pub(crate) async fn keep(self: Arc<Self>, process: Arc<str>) {
+    pub(crate) async fn run(self: Arc<Self>, process: Arc<str>) {
         let show = |name: &'static str, value: u64| {
             metrics::gauge!(name, "process" => Arc::clone(&process)).set(value as f64)
         };
+
         loop {
             let next = (self.state.read().revision() / EVERY + 1) * EVERY;
             let StateCopy::Later(copy) = self.state.frozen_at(next) else {
@@ -105,7 +109,8 @@ impl StateHasher {
             };
             // An installed snapshot may skip the revision.
             let Ok(frozen) = copy.await else { continue };
-            if let Ok(hash) = self.of(frozen, false).await {
+
+            if let Ok(hash) = self.hash_frozen(frozen, false).await {
                 show("switchboard_state_hash_revision", hash.revision);
                 show("switchboard_state_hash", hash.metric());
             }

@@ -1,7 +1,7 @@
 //! The directory behind the replicated log: proposals, applied state, views and hashes of it.
 
-pub(super) mod adoption;
 mod apply_rate;
+pub(super) mod format_upgrade;
 pub(super) mod hash;
 pub(super) mod proposals;
 pub(super) mod replicated;

@@ -90,6 +90,7 @@ impl Proposals {
         {
             return Err(no_space(node, &space));
         }
+
         let (decided, pending) = oneshot::channel();
         self.queue
             .try_send(QueuedProposal { command, decided })
@@ -109,7 +110,7 @@ type EntryInFlight =
 /// Callers whose commands share an entry.
 #[derive(Debug, Default)]
 struct EntryCallers {
-    deciders: Vec<oneshot::Sender<ProposalResult>>,
+    replies: Vec<oneshot::Sender<ProposalResult>>,
     /// Cost of applying the entry, in operations.
     ops: usize,
 }
@@ -126,40 +127,44 @@ pub(crate) async fn run(
         metrics::histogram!("switchboard_raft_batch_commands", "process" => Arc::clone(&process));
     let duration =
         metrics::histogram!("switchboard_raft_proposal_duration_seconds", "process" => process);
-    let mut under_way: FuturesUnordered<EntryInFlight> = FuturesUnordered::new();
+
+    let mut in_flight: FuturesUnordered<EntryInFlight> = FuturesUnordered::new();
     let mut ops = 0;
     let waiting_max = queue.max_capacity();
     let mut waiting = VecDeque::new();
     let mut arrived = Vec::new();
     let mut gather_until = Instant::now();
+
     loop {
         let has_room =
-            |entries, ops| entries < ENTRIES_IN_FLIGHT_MAX && ops < state.pace().ops_max();
+            |entries, ops| entries < ENTRIES_IN_FLIGHT_MAX && ops < state.apply_rate().ops_max();
         while !waiting.is_empty()
-            && (under_way.is_empty()
-                || has_room(under_way.len(), ops)
-                    && (Instant::now() >= gather_until || is_worth_an_entry(&waiting)))
+            && (in_flight.is_empty()
+                || (has_room(in_flight.len(), ops)
+                    && (Instant::now() >= gather_until || is_worth_an_entry(&waiting))))
         {
             gather_until = Instant::now() + GATHER_MAX;
-            let (entry, share) = take_entry(&mut waiting);
+            let (entry, callers) = take_entry(&mut waiting);
             commands.record(entry.commands.len() as f64);
-            let of_entry = share.ops;
-            let mut proposal = propose(raft.clone(), entry, share, duration.clone());
+            let of_entry = callers.ops;
+            let mut proposal = propose(raft.clone(), entry, callers, duration.clone());
+
             // The first poll hands the entry to the log, so the entries keep their order.
             match futures_util::poll!(&mut proposal) {
-                Poll::Ready((share, result)) => decide(share, result),
+                Poll::Ready((callers, result)) => decide(callers, result),
                 Poll::Pending => {
-                    under_way.push(proposal);
+                    in_flight.push(proposal);
                     ops += of_entry;
                 }
             }
         }
-        let is_gathering = !waiting.is_empty() && has_room(under_way.len(), ops);
+
+        let is_gathering = !waiting.is_empty() && has_room(in_flight.len(), ops);
         tokio::select! {
             () = tokio::time::sleep_until(gather_until), if is_gathering => {}
-            Some((share, result)) = under_way.next() => {
-                ops -= share.ops;
-                decide(share, result);
+            Some((callers, result)) = in_flight.next() => {
+                ops -= callers.ops;
+                decide(callers, result);
             }
             count = queue.recv_many(&mut arrived, waiting_max), if waiting.len() < waiting_max => {
                 if count == 0 {
@@ -172,79 +177,100 @@ pub(crate) async fn run(
 }
 
 fn is_worth_an_entry(waiting: &VecDeque<QueuedProposal>) -> bool {
-    waiting
-        .iter()
-        .take(WORTH_AN_ENTRY)
-        .map(|next| next.command.size())
-        .sum::<usize>()
-        >= WORTH_AN_ENTRY
+    let first = waiting.iter().take(WORTH_AN_ENTRY);
+    let ops: usize = first.map(|next| next.command.size()).sum();
+    ops >= WORTH_AN_ENTRY
 }
 
-/// Takes as many commands as fit into one entry. A session command goes alone: the revision of its
-/// entry is the epoch, and the state right after the entry lists the connections that the end of a
-/// session closed. A new webhook goes alone, too, because the revision is its id.
+/// Takes as many commands as fit into one entry.
 fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
     let mut entry = Entry {
         at_ms: clock::wall_ms(),
         commands: Vec::new(),
     };
-    let (mut share, mut bytes) = (EntryCallers::default(), 0);
+    let mut callers = EntryCallers::default();
+    let mut bytes = 0;
+
     while let Some(next) = waiting.front() {
-        let (alone, more_bytes) = match &next.command {
-            Command::OpenSession(_)
-            | Command::EndSession { .. }
-            | Command::Attachment(AttachmentCommand::Lose(_))
-            | Command::PutWebhook(_)
-| Command::PutPatientWebhook { .. }
-// The events of these alone can fill a quarter of a frame.
-| Command::App(AppCommand::DropMembers { .. }) => (true, 0),
-Command::App(AppCommand::Put(app)) => (false, app.bytes()),
-            Command::Batch(batch) => (false, batch.ops.iter().map(op_bytes).sum()),
-            Command::Ban { ban, .. } => (false, ban.reason.as_ref().map_or(0, |reason| reason.len())),
-            Command::ReportWebhook { report, letters, .. } => (false, report_bytes(report, letters)),
-            Command::App(AppCommand::ReportReceiver(of)) => (false, report_bytes(&of.progress.report, &of.progress.letters)),
-            Command::PutKey(key) | Command::FirstKey(key) => (false, key.bytes()),
-            Command::RecordAudit(records) => (false, records.iter().map(AuditRecord::bytes).sum()),
-            Command::Rule(RuleCommand::Put { rule, .. }) => (false, rule.bytes()),
-            Command::SealUrl { url, .. } => (false, url.len()),
-            Command::Attachment(AttachmentCommand::Attach { attachment, .. }) => {
-                (false, attachment.url.as_deref().map_or(0, str::len))
-            }
-            Command::ForgetGateways { names } => (false, names.iter().map(|name| name.len()).sum()),
-            Command::Reclaim { .. }
-            | Command::ReleaseClaims { .. }
-            | Command::Disconnect(_)
-            | Command::Unban { .. }
-            | Command::Drain(_)
-            | Command::Undrain { .. }
-            | Command::RemoveWebhook { .. }
-            | Command::AdoptForm4
-            | Command::RevokeTokens { .. }
-            | Command::ForgetRevocation { .. }
-            | Command::AdoptForm5
-            | Command::AdoptForm8
-            | Command::AdoptForm10
-            | Command::RemoveKey { .. }
-            | Command::ForgetAudit { .. }
-            | Command::SealWebhook { .. }
-            | Command::Rule(_)
-            | Command::App(_) => (false, 0),
-        };
+        let alone = needs_own_entry(&next.command);
+        let more_bytes = shared_bytes(&next.command);
         let more_ops = next.command.size();
-        let full = share.ops + more_ops > ENTRY_OPS_MAX || bytes + more_bytes > ENTRY_BYTES_MAX;
+        let full = callers.ops + more_ops > ENTRY_OPS_MAX || bytes + more_bytes > ENTRY_BYTES_MAX;
         if !entry.commands.is_empty() && (alone || full) {
             break;
         }
+
         let next = waiting.pop_front().expect("it was just seen");
-        share.ops += more_ops;
+        callers.ops += more_ops;
         bytes += more_bytes;
         entry.commands.push(next.command);
-        share.deciders.push(next.decided);
+        callers.replies.push(next.decided);
         if alone {
             break;
         }
     }
-    (entry, share)
+    (entry, callers)
+}
+
+/// Whether a command shares its entry with no other. The revision of a new session is its epoch,
+/// and that of a new webhook is its id. The state right after the end of a session lists the
+/// connections that the end closed. The events of dropped members can fill a quarter of a frame.
+fn needs_own_entry(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::OpenSession(_)
+            | Command::EndSession { .. }
+            | Command::Attachment(AttachmentCommand::Lose(_))
+            | Command::PutWebhook(_)
+            | Command::PutPatientWebhook { .. }
+            | Command::App(AppCommand::DropMembers { .. })
+    )
+}
+
+/// Estimated bytes that a command adds to a shared entry; 0 if it is small or shares none.
+fn shared_bytes(command: &Command) -> usize {
+    match command {
+        Command::App(AppCommand::Put(app)) => app.bytes(),
+        Command::Batch(batch) => batch.ops.iter().map(op_bytes).sum(),
+        Command::Ban { ban, .. } => ban.reason.as_deref().map_or(0, str::len),
+        Command::ReportWebhook {
+            report, letters, ..
+        } => report_bytes(report, letters),
+        Command::App(AppCommand::ReportReceiver(receiver)) => {
+            report_bytes(&receiver.progress.report, &receiver.progress.letters)
+        }
+        Command::PutKey(key) | Command::FirstKey(key) => key.bytes(),
+        Command::RecordAudit(records) => records.iter().map(AuditRecord::bytes).sum(),
+        Command::Rule(RuleCommand::Put { rule, .. }) => rule.bytes(),
+        Command::SealUrl { url, .. } => url.len(),
+        Command::Attachment(AttachmentCommand::Attach { attachment, .. }) => {
+            attachment.url.as_deref().map_or(0, str::len)
+        }
+        Command::ForgetGateways { names } => names.iter().map(|name| name.len()).sum(),
+        Command::OpenSession(_)
+        | Command::EndSession { .. }
+        | Command::Attachment(AttachmentCommand::Lose(_))
+        | Command::PutWebhook(_)
+        | Command::PutPatientWebhook { .. }
+        | Command::Reclaim { .. }
+        | Command::ReleaseClaims { .. }
+        | Command::Disconnect(_)
+        | Command::Unban { .. }
+        | Command::Drain(_)
+        | Command::Undrain { .. }
+        | Command::RemoveWebhook { .. }
+        | Command::AdoptForm4
+        | Command::RevokeTokens { .. }
+        | Command::ForgetRevocation { .. }
+        | Command::AdoptForm5
+        | Command::AdoptForm8
+        | Command::AdoptForm10
+        | Command::RemoveKey { .. }
+        | Command::ForgetAudit { .. }
+        | Command::SealWebhook { .. }
+        | Command::Rule(_)
+        | Command::App(_) => 0,
+    }
 }
 
 /// Whether a command ends or frees something. Such a command may use the reserved disk space.
@@ -257,16 +283,23 @@ fn is_essential(command: &Command) -> bool {
         | Command::Unban { .. }
         | Command::Drain(_)
         | Command::Undrain { .. }
-        // A session that can't leave a lost carrier gets no pushes.
-        | Command::Attachment(_)
         | Command::RemoveWebhook { .. }
         | Command::ForgetRevocation { .. }
         | Command::RemoveKey { .. }
         | Command::App(AppCommand::Remove(_) | AppCommand::DropMembers { .. })
-        | Command::Rule(RuleCommand::Remove(_) | RuleCommand::ChooseStore { .. } | RuleCommand::MoveStore { .. })
+        | Command::Rule(
+            RuleCommand::Remove(_)
+            | RuleCommand::ChooseStore { .. }
+            | RuleCommand::MoveStore { .. },
+        )
         | Command::ForgetGateways { .. }
         | Command::ForgetAudit { .. } => true,
-        Command::Batch(batch) => batch.ops.iter().all(|op| matches!(op, Op::Unregister { .. } | Op::Leave { .. })),
+        // A session that can't leave a lost carrier gets no pushes.
+        Command::Attachment(_) => true,
+        Command::Batch(batch) => batch
+            .ops
+            .iter()
+            .all(|op| matches!(op, Op::Unregister { .. } | Op::Leave { .. })),
         Command::OpenSession(_)
         | Command::Ban { .. }
         | Command::PutWebhook(_)
@@ -282,9 +315,11 @@ fn is_essential(command: &Command) -> bool {
         | Command::FirstKey(_)
         | Command::RecordAudit(_)
         | Command::SealWebhook { .. }
-        | Command::App(AppCommand::Put(_) | AppCommand::ReportWebhooks { .. } | AppCommand::ReportReceiver(_))
+        | Command::App(
+            AppCommand::Put(_) | AppCommand::ReportWebhooks { .. } | AppCommand::ReportReceiver(_),
+        ) => false,
         // Without a report, the next leader only repeats more deliveries.
-        | Command::ReportWebhook { .. } => false,
+        Command::ReportWebhook { .. } => false,
     }
 }
 
@@ -307,37 +342,36 @@ fn op_bytes(op: &Op) -> usize {
         }
 }
 
-fn propose(raft: Raft, entry: Entry, share: EntryCallers, duration: Histogram) -> EntryInFlight {
+fn propose(raft: Raft, entry: Entry, callers: EntryCallers, duration: Histogram) -> EntryInFlight {
     Box::pin(async move {
         let began = Instant::now();
         // The log keeps the bytes, and counts no spare capacity.
         let bytes = encode_entry(&entry).into_boxed_slice().into();
+
         let essential = entry.commands.iter().all(is_essential);
         let result = if essential {
             raft.propose_essential(bytes).await
         } else {
             raft.propose(bytes).await
         };
+
         duration.record(began.elapsed());
-        (share, result)
+        (callers, result)
     })
 }
 
-fn decide(
-    EntryCallers { deciders, .. }: EntryCallers,
-    result: Result<ProposalReply, ProposeError>,
-) {
+fn decide(EntryCallers { replies, .. }: EntryCallers, result: Result<ProposalReply, ProposeError>) {
     match result {
         Ok(ProposalReply { index, reply }) => {
-            for (decider, outcome) in deciders.into_iter().zip(decode_reply(&reply)) {
+            for (caller, outcome) in replies.into_iter().zip(decode_reply(&reply)) {
                 // The caller may have stopped waiting.
-                let _ = decider.send(Ok((index, outcome)));
+                let _ = caller.send(Ok((index, outcome)));
             }
         }
         Err(error) => {
             let failure = failure_of(error);
-            for decider in deciders {
-                let _ = decider.send(Err(failure.clone()));
+            for caller in replies {
+                let _ = caller.send(Err(failure.clone()));
             }
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
-    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_11,
+    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORMAT_3, FORMAT_8, FORMAT_11,
     MessageRules, Outcome, Revision, add_changes,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
@@ -30,14 +30,14 @@ use crate::metrics::OpMetrics;
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
 pub(crate) const FORMATS: Formats = Formats {
-    oldest: FORM_3,
-    newest: FORM_11,
-    writes: FORM_3,
+    oldest: FORMAT_3,
+    newest: FORMAT_11,
+    writes: FORMAT_3,
 };
 
 /// Wait for the lock of the state after which a thread hands its other tasks over. Heartbeats must
 /// not wait for a reader that has lost its processor.
-const LOCK_PATIENCE: Duration = Duration::from_millis(5);
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive
@@ -53,7 +53,7 @@ pub(crate) struct ReplicatedDirectory {
     departed: FormerConnections,
     pub(crate) reachability: Reachability,
     pub(crate) waiters: Waiters,
-    pace: ApplyRate,
+    apply_rate: ApplyRate,
     /// Whether the latest entry had more than batches. A node without a majority relies on the keys
     /// and the rules on its disk.
     needs_commit_mark: AtomicBool,
@@ -64,21 +64,34 @@ pub(crate) struct ReplicatedDirectory {
     urls: UrlCipher,
 }
 
+/// Reason why a log entry can't be decoded. Each text continues a sentence about the entry.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum EntryError {
+    #[error("is empty")]
+    Empty,
+    #[error(
+        "has format {found}, this release reads formats {} to {}",
+        FORMATS.oldest,
+        FORMATS.newest
+    )]
+    UnknownFormat { found: u8 },
+    #[error("can't be read ({0})")]
+    Malformed(#[from] postcard::Error),
+}
+
 /// Encodes an entry for the log.
 pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
-    postcard::to_extend(entry, vec![entry.form()]).expect("an entry has a binary form")
+    postcard::to_extend(entry, vec![entry.format()]).expect("an entry has a binary form")
 }
 
 /// Decodes an entry that [`encode_entry`] of this or another release wrote.
-pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
-    let (Formats { oldest, newest, .. }, (form, entry)) =
-        (FORMATS, data.split_first().ok_or("is empty")?);
-    if !(oldest..=newest).contains(form) {
-        return Err(format!(
-            "has format {form}, this release reads formats {oldest} to {newest}"
-        ));
+pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, EntryError> {
+    let (&found, entry) = data.split_first().ok_or(EntryError::Empty)?;
+    if !(FORMATS.oldest..=FORMATS.newest).contains(&found) {
+        return Err(EntryError::UnknownFormat { found });
     }
-    postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})"))
+
+    Ok(postcard::from_bytes(entry)?)
 }
 
 /// Decodes the reply of the state machine to an entry.
@@ -88,26 +101,19 @@ pub(crate) fn decode_reply(reply: &[u8]) -> Vec<Outcome> {
 
 impl ReplicatedDirectory {
     pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>, urls: UrlCipher) -> Self {
-        let (metrics, departed) = (OpMetrics::new(process), FormerConnections::default());
-        let (directory, awaited, pace) = (
-            RwLock::default(),
-            RevisionWaiters::default(),
-            ApplyRate::default(),
-        );
-        let (unstored, session_ended) = (Lock::default(), watch::Sender::default());
         Self {
             needs_commit_mark: AtomicBool::new(false),
-            directory,
+            directory: RwLock::default(),
             rules: ArcSwap::default(),
-            awaited,
+            awaited: RevisionWaiters::default(),
             hub,
-            metrics,
-            departed,
+            metrics: OpMetrics::new(process),
+            departed: FormerConnections::default(),
             reachability: Reachability::default(),
             waiters: Waiters::default(),
-            pace,
-            unstored,
-            session_ended,
+            apply_rate: ApplyRate::default(),
+            unstored: Lock::default(),
+            session_ended: watch::Sender::default(),
             access_changed: watch::Sender::default(),
             urls,
         }
@@ -119,7 +125,7 @@ impl ReplicatedDirectory {
     }
 
     /// Shows the rules of a changed state. The caller still holds the lock of the state.
-    fn show_rules(&self, directory: &Directory) {
+    fn publish_rules(&self, directory: &Directory) {
         if !Arc::ptr_eq(&self.rules.load(), directory.message_rules()) {
             self.rules.store(Arc::clone(directory.message_rules()));
         }
@@ -139,7 +145,9 @@ impl ReplicatedDirectory {
 
     /// Forgets the changes in memory that were posted.
     pub(crate) fn forget_unstored(&self) {
-        let (directory, mut unstored) = (self.read(), self.unstored.lock());
+        let directory = self.read();
+        let mut unstored = self.unstored.lock();
+
         for (app, mut outbox) in std::mem::take(&mut *unstored) {
             outbox.forget(directory.posted(&app));
             if !outbox.changes.is_empty() && directory.apps().get(&app).is_some() {
@@ -159,8 +167,8 @@ impl ReplicatedDirectory {
     }
 
     /// Measured rate at which entries are applied.
-    pub(crate) fn pace(&self) -> &ApplyRate {
-        &self.pace
+    pub(crate) fn apply_rate(&self) -> &ApplyRate {
+        &self.apply_rate
     }
 
     /// Connections that ended recently.
@@ -172,13 +180,13 @@ impl ReplicatedDirectory {
     /// it.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Directory> {
         self.directory
-            .try_read_for(LOCK_PATIENCE)
+            .try_read_for(LOCK_WAIT_MAX)
             .unwrap_or_else(|| threads::in_place(|| self.directory.read()))
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Directory> {
         self.directory
-            .try_write_for(LOCK_PATIENCE)
+            .try_write_for(LOCK_WAIT_MAX)
             .unwrap_or_else(|| threads::in_place(|| self.directory.write()))
     }
 
@@ -236,10 +244,12 @@ impl RevisionWaiters {
             .waiting
             .lock()
             .expect("no code panics while holding this lock");
-        for of_one in waiting.values_mut() {
-            of_one.retain(|to| !to.is_closed());
+
+        for senders in waiting.values_mut() {
+            senders.retain(|to| !to.is_closed());
         }
-        waiting.retain(|_, of_one| !of_one.is_empty());
+        waiting.retain(|_, senders| !senders.is_empty());
+
         waiting.entry(revision).or_default().push(to);
         self.next.store(
             *waiting.keys().next().expect("one was just added"),
@@ -255,6 +265,7 @@ impl RevisionWaiters {
         if revision < self.next.load(Ordering::Acquire) {
             return;
         }
+
         let mut waiting = self
             .waiting
             .lock()
@@ -265,8 +276,9 @@ impl RevisionWaiters {
             waiting.keys().next().copied().unwrap_or(Revision::MAX),
             Ordering::Release,
         );
-        for (_, of_one) in due.into_iter().filter(|(at, _)| *at == revision) {
-            for to in of_one {
+
+        for (_, senders) in due.into_iter().filter(|(at, _)| *at == revision) {
+            for to in senders {
                 // The receiver may be gone.
                 let _ = to.send(directory.clone());
             }
@@ -294,13 +306,14 @@ impl StateMachine for ReplicatedDirectory {
                 format!("log entry {index} {why}; run the release that wrote it"),
             )
         })?;
+
         let mut applied = {
             let mut directory = self.write();
             let applied = directory.apply(index, &entry);
             if entry.commands.iter().any(can_end_access) {
                 self.access_changed.send_replace(());
             }
-            self.show_rules(&directory);
+            self.publish_rules(&directory);
             self.departed.note(index, &applied.events);
             self.reachability.note(&applied.events);
             self.waiters.note(&applied.events);
@@ -311,14 +324,16 @@ impl StateMachine for ReplicatedDirectory {
         if let Some(world) = switchboard_runtime::simulation::world() {
             world.applied(index, &entry);
         }
+
         if let Some(reply) = reply {
             self.metrics.count(&entry, &applied.outcomes);
             *reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
         }
+
         if !applied.ends.is_empty() {
             self.session_ended.send_replace(());
         }
-        if !applied.channel_changes.is_empty() && self.read().form() < FORM_8 {
+        if !applied.channel_changes.is_empty() && self.read().format() < FORMAT_8 {
             add_changes(
                 &mut self.unstored.lock(),
                 index,
@@ -326,6 +341,7 @@ impl StateMachine for ReplicatedDirectory {
                 applied.channel_changes.into_iter(),
             );
         }
+
         for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
             if let (Command::App(AppCommand::Put(app)), Outcome::App(Ok(true))) = (command, outcome)
                 && app.version == 0
@@ -333,6 +349,8 @@ impl StateMachine for ReplicatedDirectory {
                 self.hub.start_app(&app.id, index);
             }
         }
+
+        // Watchers get plain URLs; only the state holds the encrypted ones.
         for event in &mut applied.events {
             if let Event::SessionOpened { session, .. } = event {
                 *session = self.urls.plain_session(session);
@@ -340,6 +358,7 @@ impl StateMachine for ReplicatedDirectory {
         }
         self.hub
             .publish(index, entry.at_ms, applied.events, applied.ends);
+
         if entry
             .commands
             .iter()
@@ -349,7 +368,8 @@ impl StateMachine for ReplicatedDirectory {
             self.hub.interests.wake_all();
             self.needs_commit_mark.store(true, Ordering::Relaxed);
         }
-        self.pace.applied(
+
+        self.apply_rate.applied(
             entry.commands.iter().map(Command::size).sum(),
             began.elapsed(),
         );
@@ -382,16 +402,18 @@ impl StateMachine for ReplicatedDirectory {
             ));
         }
         restored.advance(index);
+
         let former = {
             let mut directory = self.write();
             let former = std::mem::replace(&mut *directory, restored);
             self.access_changed.send_replace(());
             self.departed.note_gap(index);
             self.waiters.note_gap();
-            self.show_rules(&directory);
+            self.publish_rules(&directory);
             self.awaited.reached(&directory);
             former
         };
+
         // Freeing a large state takes long, so it happens outside of the lock that readers wait
         // for.
         drop(former);

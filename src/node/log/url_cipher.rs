@@ -28,12 +28,8 @@ impl UrlCipher {
     /// Session with a plain `deliver_url`.
     pub(crate) fn plain_session(&self, session: &Arc<Session>) -> Arc<Session> {
         let mut session = Arc::clone(session);
-        if let Some(url) = session
-            .addresses
-            .deliver_url
-            .as_ref()
-            .map(|url| self.plain(url))
-        {
+        if let Some(stored) = &session.addresses.deliver_url {
+            let url = self.plain(stored);
             Arc::make_mut(&mut session).addresses.deliver_url = Some(url);
         }
         session

@@ -93,7 +93,7 @@ impl NodeView {
     }
 }
 
-fn found(live: LiveConnection<'_>) -> LocatedConnection {
+fn located_connection(live: LiveConnection<'_>) -> LocatedConnection {
     LocatedConnection {
         id: live.id,
         connection: live.connection,
@@ -107,41 +107,42 @@ impl View for NodeView {
         users: &'a [&'a str],
     ) -> BoxFuture<'a, Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError>> {
         Box::pin(async move {
-            let look = |user: &&str| {
+            let look_up = |user: &&str| {
                 // One lock for each user, because applying waits while the state is read.
                 let directory = self.state.read();
                 let value = directory
                     .connections_of(user)
                     .into_iter()
-                    .map(found)
+                    .map(located_connection)
                     .collect();
                 AtRevision {
                     value,
                     revision: directory.revision(),
                 }
             };
-            Ok(users.iter().map(look).collect())
+
+            Ok(users.iter().map(look_up).collect())
         })
     }
 
     fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
         let directory = self.state.read();
         let mut left = ENDPOINTS_AT_ONCE;
-        let look = |who| {
+
+        let look_up = |who| {
             let live = match who {
                 Who::User(user) => directory.connections_of(&user),
                 Who::Holder(id) => directory.connection(id).into_iter().collect(),
             };
             left = left.checked_sub(live.len())?;
-            Some(
-                AtRevision {
-                    value: live.into_iter().map(found),
-                    revision: directory.revision(),
-                }
-                .endpoints(),
-            )
+
+            let located = AtRevision {
+                value: live.into_iter().map(located_connection),
+                revision: directory.revision(),
+            };
+            Some(located.endpoints())
         };
-        whom.map(look).collect()
+        whom.map(look_up).collect()
     }
 
     fn connection(
@@ -151,7 +152,7 @@ impl View for NodeView {
         Box::pin(async move {
             let directory = self.state.read();
             Ok(AtRevision {
-                value: directory.connection(id).map(found),
+                value: directory.connection(id).map(located_connection),
                 revision: directory.revision(),
             })
         })
@@ -165,7 +166,11 @@ impl View for NodeView {
         // A page may be long, and applying should not wait for it.
         let directory = self.state.frozen();
         AtRevision {
-            value: directory.scan(after).take(limit).map(found).collect(),
+            value: directory
+                .scan(after)
+                .take(limit)
+                .map(located_connection)
+                .collect(),
             revision: directory.revision(),
         }
     }
@@ -227,6 +232,7 @@ impl View for NodeView {
             .into_iter()
             .filter_map(session)
             .collect();
+
         Some(AtRevision {
             value,
             revision: directory.revision(),

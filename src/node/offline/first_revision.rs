@@ -24,6 +24,7 @@ impl FirstRevision {
         let now = now_ms.saturating_mul(1000);
         let is_from_clock =
             now > known && (CLOCK_MIN..REVISION_MAX - RESTORE_DISTANCE).contains(&now);
+
         Self {
             revision: if is_from_clock {
                 now
@@ -46,7 +47,8 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         // An earlier release restored the second backup.
         let mut backups = vec![500, 500 + RESTORE_DISTANCE];
-        let (mut now_ms, mut used) = (NOW_MS, backups[1]);
+        let mut now_ms = NOW_MS;
+        let mut used = backups[1];
         for _ in 0..10_000 {
             let first = FirstRevision::new(backups[rng.usize(..backups.len())], now_ms);
             assert!(first.is_from_clock && first.revision > used);

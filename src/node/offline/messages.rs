@@ -12,7 +12,7 @@ use switchboard_raft::{self as raft, FORMER_DIR, UpTo};
 use switchboard_store::embedded::{FOLDER, StoppedStore};
 use switchboard_wire::store_backup::ExportCursor;
 
-use super::{FilesError, rebuild, rebuilt};
+use super::{FilesError, new_state_machine, rebuild};
 use crate::log::replicated::FrozenDirectory;
 
 /// Place of the stored messages, as a state records it.
@@ -77,6 +77,7 @@ impl MessageCarryover {
         let file = store_file(old_dir)
             .ok_or_else(|| format!("{} has no file of the store", old_dir.display()));
         let copy = |file: PathBuf| StoppedStore::open(&file)?.copy_to(&new_dir.join(FOLDER));
+
         match file.and_then(|file| copy(file).map_err(|error| error.to_string())) {
             Ok(is_continuous) => Self::Kept {
                 gap: !is_continuous,
@@ -109,7 +110,8 @@ pub(crate) fn prepare_start(
     if store_file(data_dir).is_none() {
         return Ok(());
     }
-    let machine = rebuilt(process);
+
+    let machine = new_state_machine(process);
     raft::revise_seed(data_dir, &machine, || {
         FrozenDirectory(machine.frozen().with_store_at(id))
     })
@@ -123,6 +125,7 @@ pub(crate) fn note_messages(data_dir: &Path, failure: Option<&raft::StartError>)
         Some(raft::StartError::Damaged(_) | raft::StartError::Removed(..))
     );
     let own = (is_given_up && store_file(data_dir).is_some()).then(|| data_dir.to_owned());
+
     for dir in own.into_iter().chain(former_with_messages(data_dir)) {
         tracing::warn!(
             dir = %dir.display(),
@@ -151,18 +154,19 @@ impl MessageRescue {
     pub async fn open(data_dir: &Path) -> Result<Self, FilesError> {
         let former = former_with_messages(data_dir).filter(|_| store_file(data_dir).is_none());
         let data_dir = former.as_deref().unwrap_or(data_dir);
+
         let (rules, state_error) = match rebuild(data_dir, None, UpTo::Everything).await {
             Ok((_, machine)) => (Arc::clone(&machine.rules()), None),
             Err(used @ FilesError::Directory(raft::StartError::InUse(_))) => return Err(used),
             Err(error) => (Arc::default(), Some(error.to_string())),
         };
+
         // Release 0.3.0 has left the store of a removed member beside the folder of that member.
         let beside = || {
-            store_file(
-                data_dir
-                    .parent()
-                    .filter(|_| data_dir.ends_with(FORMER_DIR))?,
-            )
+            if !data_dir.ends_with(FORMER_DIR) {
+                return None;
+            }
+            store_file(data_dir.parent()?)
         };
         let Some(file) = store_file(data_dir).or_else(beside) else {
             let why = match (StoreFacts::of(&rules), &state_error) {
@@ -180,6 +184,7 @@ impl MessageRescue {
                 data_dir.display()
             )));
         };
+
         let store =
             StoppedStore::open(&file).map_err(|error| FilesError::Store(error.to_string()))?;
         Ok(Self {
@@ -195,9 +200,15 @@ impl MessageRescue {
     /// # Errors
     /// If the store can't be read.
     pub fn save(&self, to: &mut dyn Write) -> Result<io::Result<(BackupTotals, u64)>, FilesError> {
-        let (mut encoder, mut totals, mut bytes) =
-            (BackupEncoder::default(), BackupTotals::default(), 0);
-        let mut write = |frame: Vec<u8>| to.write_all(&frame).map(|()| bytes += frame.len() as u64);
+        let mut encoder = BackupEncoder::default();
+        let mut totals = BackupTotals::default();
+        let mut bytes = 0;
+        let mut write = |frame: Vec<u8>| -> io::Result<()> {
+            to.write_all(&frame)?;
+            bytes += frame.len() as u64;
+            Ok(())
+        };
+
         let mut cursor = Some(ExportCursor::default());
         while let Some(from) = cursor {
             let page = self
@@ -206,11 +217,13 @@ impl MessageRescue {
                 .map_err(|error| FilesError::Store(error.to_string()))?;
             let streams = self.names.saved(page.parts);
             totals.add(&streams);
+
             if let Err(error) = write(encoder.frame(&streams)) {
                 return Ok(Err(error));
             }
             cursor = page.next;
         }
+
         Ok(write(encoder.end()).map(|()| (totals, bytes)))
     }
 }

@@ -1,6 +1,6 @@
 //! Requests of carriers about the attachments of their session streams.
 
-use switchboard_directory::{AttachRefused, AttachmentCommand, Command, FORM_11, Outcome};
+use switchboard_directory::{AttachRefused, AttachmentCommand, Command, FORMAT_11, Outcome};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 
 use super::Requests;
@@ -10,14 +10,12 @@ impl Requests {
         &self,
         command: AttachmentCommand,
     ) -> Result<Answer, Failure> {
-        if self.state.read().form() < FORM_11 {
-            self.check_form(FORM_11)?;
+        if self.state.read().format() < FORMAT_11 {
+            self.check_format(FORMAT_11)?;
         }
-        match self
-            .gateway_versions
-            .propose(Command::Attachment(command))
-            .await?
-        {
+
+        let command = Command::Attachment(command);
+        match self.gateway_versions.propose(command).await? {
             (revision, Outcome::Attachment(Ok(()))) => Ok(Answer::Changed(Ok(revision))),
             (_, Outcome::Attachment(Err(AttachRefused::Gone))) => Ok(Answer::Gone),
             (_, Outcome::Attachment(Err(why @ AttachRefused::Fenced))) => {

@@ -11,18 +11,24 @@ use switchboard_wire::peer::{Answer, Failure, FoundUser, FoundUsers, Who};
 use super::Requests;
 
 /// Longest wait for the confirmation of a read, or for a revision to be applied.
-const WITHIN: Duration = Duration::from_secs(2);
+const READ_WITHIN: Duration = Duration::from_secs(2);
 
 /// Maximum users in one request.
-const WHOM_MAX: usize = 1024;
+const USERS_MAX: usize = 1024;
 
 /// Maximum bytes of text in one answer. Everything else in it is far below the limit of a frame.
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
+/// Estimated bytes of a connection in an answer, without its user and its metadata.
+const CONNECTION_BYTES: usize = 128;
+
 impl Requests {
     /// Looks up users in a state that covers everything acknowledged before the call.
     pub(crate) async fn find(&self, whom: &[Who]) -> Result<Answer, Failure> {
-        match Deadline::after(WITHIN).limit(self.raft.read_index()).await {
+        match Deadline::after(READ_WITHIN)
+            .limit(self.raft.read_index())
+            .await
+        {
             Ok(Ok(_)) => find(&self.state.read(), whom).map(Answer::Found),
             Ok(Err(_)) | Err(_) => Err(Failure::NoQuorum),
         }
@@ -35,9 +41,10 @@ impl Requests {
         revision: Revision,
     ) -> Result<Answer, Failure> {
         check_count(users.len())?;
-        if self.raft.wait_applied(revision, WITHIN).await.is_err() {
+        if self.raft.wait_applied(revision, READ_WITHIN).await.is_err() {
             return Err(Failure::NoQuorum);
         }
+
         self.hub.reached(revision).await;
         let users: Vec<&str> = users.iter().map(|user| &**user).collect();
         Ok(Answer::LastSeen(self.hub.last_seen(&users)))
@@ -45,18 +52,21 @@ impl Requests {
 }
 
 fn check_count(count: usize) -> Result<(), Failure> {
-    let why = || format!("{count} users are looked for with one request; the limit is {WHOM_MAX}");
-    if count > WHOM_MAX {
-        Err(Failure::Refused { why: why() })
-    } else {
-        Ok(())
+    if count > USERS_MAX {
+        let why =
+            format!("{count} users are looked for with one request; the limit is {USERS_MAX}");
+        return Err(Failure::Refused { why });
     }
+    Ok(())
 }
 
 /// Looks up users in this state.
 pub(crate) fn find(directory: &Directory, whom: &[Who]) -> Result<FoundUsers, Failure> {
     check_count(whom.len())?;
-    let (mut sessions, mut users, mut bytes) = (BTreeMap::new(), Vec::with_capacity(whom.len()), 0);
+
+    let mut sessions = BTreeMap::new();
+    let mut users = Vec::with_capacity(whom.len());
+    let mut bytes = 0;
     for who in whom {
         let user = match who {
             Who::User(user) => Some(Arc::clone(user)),
@@ -67,17 +77,19 @@ pub(crate) fn find(directory: &Directory, whom: &[Who]) -> Result<FoundUsers, Fa
         let live = user
             .as_deref()
             .map_or_else(Vec::new, |user| directory.connections_of(user));
+
         let mut connections = Vec::with_capacity(live.len());
         for live in live {
             bytes += live.connection.user.len()
                 + live.connection.meta.as_ref().map_or(0, |meta| meta.len())
-                + 128;
+                + CONNECTION_BYTES;
             sessions
                 .entry(live.id.epoch)
                 .or_insert_with(|| Arc::clone(live.session));
             connections.push((live.id, live.connection));
         }
         users.push(FoundUser { user, connections });
+
         if bytes > ANSWER_BYTES_MAX {
             let why = "the users that are looked for have more connections than one answer holds; ask for fewer users";
             return Err(Failure::Refused {
@@ -85,6 +97,7 @@ pub(crate) fn find(directory: &Directory, whom: &[Who]) -> Result<FoundUsers, Fa
             });
         }
     }
+
     Ok(FoundUsers {
         revision: directory.revision(),
         sessions: sessions.into_iter().collect(),

@@ -50,9 +50,10 @@ pub(crate) async fn keep_learning(raft: Raft, others: Directory) {
     let mut changes = raft.status_changes();
     loop {
         others.learn(addresses(&raft));
-        leader(&raft)
-            .into_iter()
-            .for_each(|leader| others.learn_leader(leader));
+        if let Some(leader) = leader(&raft) {
+            others.learn_leader(leader);
+        }
+
         if changes.changed().await.is_err() {
             return;
         }
@@ -73,10 +74,12 @@ impl Requests {
                 raft.transfer_leader(to).await.map(|()| raft.applied())
             }
         };
+
         let error = match changed {
             Ok(revision) => return Ok(Answer::Changed(Ok(revision))),
             Err(error) => error,
         };
+
         let kind = match &error {
             ChangeError::NotLeader { leader } => {
                 let leader = leader

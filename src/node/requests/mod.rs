@@ -14,7 +14,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
 use switchboard_directory::{
-    AppCommand, AppRefused, AuditRecord, Batch, Command, Epoch, FORM_4, FORM_5, FORM_10,
+    AppCommand, AppRefused, AuditRecord, Batch, Command, Epoch, FORMAT_4, FORMAT_5, FORMAT_10,
     KeyRefused, Op, OpenRefused, OpenSession, Outcome, Reason, Revision, Webhook,
 };
 use switchboard_peer::Directory;
@@ -35,7 +35,7 @@ use crate::changes::hub::WatchHub;
 use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
 use crate::leases::crash_detection::is_gone;
-use crate::log::adoption::Adoption;
+use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::NodeView;
@@ -53,7 +53,7 @@ const LEADER_WITHIN: Duration = Duration::from_millis(200);
 
 /// Longest wait of a leader for the confirmation that it leads, before it refuses a request for
 /// lack of disk space or as overload. It reports leases for as long after a confirmation.
-const CONFIRM: Duration = Duration::from_secs(1);
+const CONFIRM_WITHIN: Duration = Duration::from_secs(1);
 
 /// Attempts to open a session under a name that is in use: the first one, one after the old session
 /// was ended, and one for a race.
@@ -76,14 +76,14 @@ pub(super) struct Requests {
     pub(super) others: Directory,
     pub(super) election_max: Duration,
     pub(super) hello: Arc<Hello>,
-    pub(super) adoption: Adoption,
+    pub(super) format_upgrade: FormatUpgrade,
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
     pub(super) gateway_versions: Arc<GatewayVersions>,
     pub(super) stores: StoreChooser,
     pub(super) mover: Arc<StoreMover>,
     /// Held while a refused request is counted and recorded, so that a flood can't pass the count.
-    pub(super) refusal_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) refusal_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Request that has begun. All steps that need an order are done, and only the answer is missing.
@@ -91,7 +91,7 @@ pub(super) enum StartedRequest {
     /// Batch that was proposed, with its new names if its answer confirms them to a custom gateway.
     Batch(PendingProposal, Option<NewNames>),
     /// Any other request.
-    Rest(DirectoryRequest),
+    Other(DirectoryRequest),
 }
 
 impl Requests {
@@ -101,8 +101,10 @@ impl Requests {
         if let Some(why) = members::shut_out(&self.raft) {
             return Err(Failure::ShutOut { why });
         }
+
         let body = self.with_sealed_secret(request);
-        self.adopt_form_for(&body)?;
+        self.upgrade_format_for_long_names(&body)?;
+
         match body {
             DirectoryRequest::Batch(batch) if batch.size() > BATCH_OPS_MAX => {
                 Err(Failure::Refused {
@@ -113,7 +115,7 @@ impl Requests {
                 })
             }
             DirectoryRequest::Batch(batch) => {
-                self.adopt_form_for_takeovers(&batch)?;
+                self.upgrade_format_for_takeovers(&batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
                 if names.is_some() {
                     self.leases.note_batch(batch.epoch);
@@ -124,7 +126,7 @@ impl Requests {
                     names,
                 ))
             }
-            rest => Ok(StartedRequest::Rest(rest)),
+            rest => Ok(StartedRequest::Other(rest)),
         }
     }
 
@@ -134,7 +136,7 @@ impl Requests {
         if let DirectoryRequest::PutWebhook(webhook)
         | DirectoryRequest::PutDelayedWebhook { webhook, .. } = &mut request
             && let Some(sealed) = self.webhook_secrets.sealed(&webhook.secret)
-            && self.raft.cannot_read(FORM_5).is_empty()
+            && self.raft.cannot_read(FORMAT_5).is_empty()
         {
             webhook.secret = sealed;
         }
@@ -143,7 +145,7 @@ impl Requests {
 
     /// Proposes format 4 of the log ahead of a request with a longer user name, so that the state
     /// accepts the name. While a member can't read that format, all members refuse such names.
-    fn adopt_form_for(&self, body: &DirectoryRequest) -> Result<(), Failure> {
+    fn upgrade_format_for_long_names(&self, body: &DirectoryRequest) -> Result<(), Failure> {
         let is_longer = |user: &Arc<str>| user.len() > NAME_BYTES_MAX;
         let has_longer = match body {
             DirectoryRequest::Batch(batch) if batch.size() <= BATCH_OPS_MAX => batch
@@ -156,26 +158,32 @@ impl Requests {
             }
             _ => false,
         };
-        match body {
-            _ if !has_longer || self.state.read().form() >= FORM_4 => Ok(()),
-            // One long name must not refuse the other operations.
-            DirectoryRequest::Batch(_) if !self.raft.cannot_read(FORM_4).is_empty() => Ok(()),
-            _ => self.adopt_form(FORM_4),
+
+        if !has_longer || self.state.read().format() >= FORMAT_4 {
+            return Ok(());
         }
+
+        // One long name must not refuse the other operations.
+        if matches!(body, DirectoryRequest::Batch(_)) && !self.raft.cannot_read(FORMAT_4).is_empty()
+        {
+            return Ok(());
+        }
+        self.upgrade_format(FORMAT_4)
     }
 
     /// Proposes format 10 of the log ahead of a connection with `newest_wins` in an app with a
     /// limit. This does not wait until the app is full, because a member may be out of reach then.
     /// While a member can't read that format, all members refuse takeovers in a full app.
-    fn adopt_form_for_takeovers(&self, batch: &Batch) -> Result<(), Failure> {
+    fn upgrade_format_for_takeovers(&self, batch: &Batch) -> Result<(), Failure> {
         let is_needed = {
             let state = self.state.read();
             batch
                 .ops
                 .iter()
-                .any(|op| matches!(op, Op::Register(register) if state.needs_form_10(register)))
+                .any(|op| matches!(op, Op::Register(register) if state.needs_format_10(register)))
         };
-        if is_needed && self.raft.cannot_read(FORM_10).is_empty() {
+
+        if is_needed && self.raft.cannot_read(FORMAT_10).is_empty() {
             self.proposals.submit(Command::AdoptForm10)?;
         }
         Ok(())
@@ -183,21 +191,22 @@ impl Requests {
 
     /// Proposes format 5 of the log ahead of a webhook with an encrypted secret. An earlier release
     /// would sign with the encrypted text.
-    fn adopt_form_for_secret(&self, webhook: &Webhook) -> Result<(), Failure> {
+    fn upgrade_format_for_secret(&self, webhook: &Webhook) -> Result<(), Failure> {
         if secrets::is_sealed(webhook.secret.reveal()) {
-            self.adopt_form(FORM_5)
+            self.upgrade_format(FORMAT_5)
         } else {
             Ok(())
         }
     }
 
     /// Proposes a log format, unless the state has it or a newer one.
-    fn adopt_form(&self, form: u8) -> Result<(), Failure> {
-        if self.state.read().form() >= form {
+    fn upgrade_format(&self, format: u8) -> Result<(), Failure> {
+        if self.state.read().format() >= format {
             return Ok(());
         }
-        self.check_form(form)?;
-        self.proposals.submit(if form == FORM_4 {
+
+        self.check_format(format)?;
+        self.proposals.submit(if format == FORMAT_4 {
             Command::AdoptForm4
         } else {
             Command::AdoptForm5
@@ -223,8 +232,9 @@ impl Requests {
                 Err(failure) => Err(failure),
             },
             // Boxed, so that the future of a batch stays small.
-            StartedRequest::Rest(request) => Box::pin(self.carry_out(request, version)).await,
+            StartedRequest::Other(request) => Box::pin(self.carry_out(request, version)).await,
         };
+
         match result {
             Ok(answer) => Ok(answer),
             Err(failure) => Err(self.refuse(failure).await),
@@ -241,35 +251,21 @@ impl Requests {
             } => self.end(epoch, reason, fenced).await,
             DirectoryRequest::Renew { epoch, handled } => self.renew(epoch, handled, version).await,
             DirectoryRequest::Disconnect(disconnect) => {
-                self.asked(Command::Disconnect(disconnect)).await
+                self.request_releases(Command::Disconnect(disconnect)).await
             }
             DirectoryRequest::Ban { user, ban } => {
-                self.adoption.shares().await;
-                self.asked(Command::Ban { user, ban }).await
+                self.format_upgrade.ensure_shares().await;
+                self.request_releases(Command::Ban { user, ban }).await
             }
-            DirectoryRequest::Unban { user } => {
-                match self
-                    .proposals
-                    .propose(Command::Unban { user, made: None })
-                    .await
-                {
-                    Ok((revision, Outcome::Unbanned(existed))) => {
-                        Ok(Answer::Unbanned { existed, revision })
-                    }
-                    Ok((_, other)) => {
-                        unreachable!("lifting a ban has an outcome of its own, not {other:?}")
-                    }
-                    Err(failure) => Err(failure),
-                }
-            }
-            DirectoryRequest::Drain(drain) => self.drained(Command::Drain(drain)).await,
+            DirectoryRequest::Unban { user } => self.unban(user).await,
+            DirectoryRequest::Drain(drain) => self.change_drain(Command::Drain(drain)).await,
             DirectoryRequest::Undrain { gateway } => {
-                self.drained(Command::Undrain { gateway }).await
+                self.change_drain(Command::Undrain { gateway }).await
             }
             DirectoryRequest::PutWebhook(webhook) => self.put_webhook(webhook).await,
             DirectoryRequest::RemoveWebhook(id) => self.remove_webhook(id).await,
             DirectoryRequest::Leases => self.remaining_leases().await,
-            DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_as_led().await)),
+            DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_with_leader_view().await)),
             DirectoryRequest::Members => self.members(),
             DirectoryRequest::Change(GroupChange::Remove { id }) => {
                 self.remove_with_store(id, Loss::OfDeadStore, version).await
@@ -302,8 +298,9 @@ impl Requests {
     /// or as overload: a deposed one may not know that it was deposed, and its successor may accept
     /// the request.
     pub(super) async fn refuse(&self, failure: Failure) -> Failure {
-        let is_a_leaders = matches!(failure, Failure::NoSpace { .. } | Failure::Overloaded);
-        let failure = if is_a_leaders && !self.has_majority().await {
+        let needs_confirmed_leader =
+            matches!(failure, Failure::NoSpace { .. } | Failure::Overloaded);
+        let failure = if needs_confirmed_leader && !self.has_majority().await {
             Failure::NotLeader { leader: None }
         } else {
             failure
@@ -326,7 +323,9 @@ impl Requests {
 
     async fn has_majority(&self) -> bool {
         matches!(
-            Deadline::after(CONFIRM).limit(self.raft.read_index()).await,
+            Deadline::after(CONFIRM_WITHIN)
+                .limit(self.raft.read_index())
+                .await,
             Ok(Ok(_))
         )
     }
@@ -334,7 +333,11 @@ impl Requests {
     /// Without a majority no lease is renewed and none ends, so the times would mean nothing.
     async fn remaining_leases(&self) -> Result<Answer, Failure> {
         let leases = self.leases.remaining()?;
-        let is_known = self.view.confirmed.age().is_some_and(|age| age <= CONFIRM)
+        let is_known = self
+            .view
+            .confirmed
+            .age()
+            .is_some_and(|age| age <= CONFIRM_WITHIN)
             || self.has_majority().await;
         Ok(Answer::Leases(if is_known { leases } else { Vec::new() }))
     }
@@ -354,6 +357,7 @@ impl Requests {
         if let Err(why) = lease::check(lease, self.election_max) {
             return Ok(Answer::NotOpened { why });
         }
+
         if let Some(url) = &mut open.addresses.deliver_url {
             self.seal_url(url).await;
         }
@@ -361,6 +365,7 @@ impl Requests {
             Ok(turn) => turn,
             Err(why) => return Ok(Answer::NotOpened { why }),
         };
+
         for _ in 0..OPEN_ATTEMPTS {
             let (_, outcome) = self
                 .proposals
@@ -386,6 +391,7 @@ impl Requests {
                     if !is_gone(self.others.routes(), &holder, &nonce, &self.hello).await {
                         return Ok(Answer::Taken { epoch });
                     }
+
                     tracing::info!(gateway = %open.gateway, epoch, "the process that held this gateway id is gone; it is replaced");
                     self.end(epoch, Reason::Replaced, false).await?;
                 }
@@ -409,9 +415,11 @@ impl Requests {
             .session(epoch)
             .is_none_or(|live| live.session.addresses.peer.is_none());
         let answer = self.leases.renew(epoch, handled, is_custom).await?;
+
         let Some(feature) = self.gateway_versions.note(epoch, version) else {
             return Ok(answer);
         };
+
         let gateway = self
             .state
             .read()
@@ -423,13 +431,12 @@ impl Requests {
             feature,
             "a gateway loses its session: its release lacks a feature that is in use"
         );
-        self.end(epoch, Reason::Expired, false)
-            .await
-            .map(|_| Answer::Gone)
+        self.end(epoch, Reason::Expired, false).await?;
+        Ok(Answer::Gone)
     }
 
     /// Proposes a command that asks gateways to close connections.
-    async fn asked(&self, command: Command) -> Result<Answer, Failure> {
+    async fn request_releases(&self, command: Command) -> Result<Answer, Failure> {
         match self.proposals.propose(command).await? {
             (revision, Outcome::Asked(connections) | Outcome::Banned(Ok(connections))) => {
                 Ok(Answer::Asked {
@@ -446,8 +453,16 @@ impl Requests {
         }
     }
 
+    async fn unban(&self, user: Arc<str>) -> Result<Answer, Failure> {
+        let command = Command::Unban { user, made: None };
+        match self.proposals.propose(command).await? {
+            (revision, Outcome::Unbanned(existed)) => Ok(Answer::Unbanned { existed, revision }),
+            (_, other) => unreachable!("lifting a ban has an outcome of its own, not {other:?}"),
+        }
+    }
+
     /// Marks a gateway as draining, or removes the mark.
-    async fn drained(&self, command: Command) -> Result<Answer, Failure> {
+    async fn change_drain(&self, command: Command) -> Result<Answer, Failure> {
         match self.proposals.propose(command).await? {
             (revision, Outcome::Drained(marked)) => Ok(Answer::Drained {
                 revision,
@@ -462,16 +477,17 @@ impl Requests {
     /// leader.
     async fn seal_url(&self, url: &mut Arc<str>) {
         if let Some(sealed) = self.state.urls().sealed(url)
-            && self.adoption.form_8().await
+            && self.format_upgrade.ensure_format_8().await
         {
             *url = sealed;
         }
     }
 
     async fn put_webhook(&self, mut webhook: Webhook) -> Result<Answer, Failure> {
-        self.adoption.shares().await;
+        self.format_upgrade.ensure_shares().await;
         self.seal_url(&mut webhook.url).await;
-        self.adopt_form_for_secret(&webhook)?;
+        self.upgrade_format_for_secret(&webhook)?;
+
         match self.proposals.propose(Command::PutWebhook(webhook)).await? {
             (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
             (_, other) => {
@@ -481,11 +497,8 @@ impl Requests {
     }
 
     async fn remove_webhook(&self, id: Revision) -> Result<Answer, Failure> {
-        match self
-            .proposals
-            .propose(Command::RemoveWebhook { id })
-            .await?
-        {
+        let command = Command::RemoveWebhook { id };
+        match self.proposals.propose(command).await? {
             (revision, Outcome::WebhookRemoved(existed)) => {
                 Ok(Answer::WebhookRemoved(existed, revision))
             }
@@ -499,7 +512,8 @@ impl Requests {
     /// wait: it is refused unless all members are known to read that format.
     async fn in_newer_format(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
-        self.adoption.shares().await;
+        self.format_upgrade.ensure_shares().await;
+
         match &request {
             DirectoryRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
                 let why = format!(
@@ -512,17 +526,17 @@ impl Requests {
                 if records.iter().any(refusal_quota::is_refusal) =>
             {
                 let turn = Deadline::after(refusal_quota::TURN_WITHIN)
-                    .limit(self.refusal_turn.lock())
+                    .limit(self.refusal_lock.lock())
                     .await;
-                let (_turn, directory) =
-                    (turn.map_err(|_| Failure::Overloaded)?, self.state.frozen());
-                match records
-                    .iter()
-                    .try_for_each(|record| refusal_quota::check(&directory, record))
-                {
-                    Ok(()) => self.propose_in_format(request).await,
-                    Err(why) => refused(ChangeRefusal::Conflict, why),
+                let _turn = turn.map_err(|_| Failure::Overloaded)?;
+                let directory = self.state.frozen();
+
+                for record in records {
+                    if let Err(why) = refusal_quota::check(&directory, record) {
+                        return refused(ChangeRefusal::Conflict, why);
+                    }
                 }
+                self.propose_in_format(request).await
             }
             _ => self.propose_in_format(request).await,
         }
@@ -532,7 +546,11 @@ impl Requests {
     async fn wait_for_end_of_remains(&self, id: &str) -> bool {
         let mut applied = self.hub.follow();
         let gone = async {
-            while self.state.read().has_remains_of(id) && applied.changed().await.is_ok() {}
+            while self.state.read().has_remains_of(id) {
+                if applied.changed().await.is_err() {
+                    break;
+                }
+            }
         };
         Deadline::after(REMAINS_WITHIN).limit(gone).await.is_ok()
     }
@@ -547,7 +565,7 @@ impl Requests {
                 offline_after_ms,
             } => {
                 self.seal_url(&mut webhook.url).await;
-                self.adopt_form_for_secret(&webhook)?;
+                self.upgrade_format_for_secret(&webhook)?;
                 Command::PutPatientWebhook {
                     webhook,
                     offline_after_ms,
@@ -561,9 +579,10 @@ impl Requests {
                     apps.get(&app.id)
                         .is_some_and(|plain| plain.version == stored.version && plain.is_same(&app))
                 });
+
                 Command::App(AppCommand::Put(match repeated {
                     Some(stored) => stored,
-                    None => self.app_secrets.sealed(&app, &self.adoption).await,
+                    None => self.app_secrets.sealed(&app, &self.format_upgrade).await,
                 }))
             }
             DirectoryRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
@@ -584,9 +603,11 @@ impl Requests {
             ),
             other => unreachable!("{other:?} is carried out without a new format"),
         };
-        if self.state.read().form() < command.form() {
-            self.check_form(command.form())?;
+
+        if self.state.read().format() < command.format() {
+            self.check_format(command.format())?;
         }
+
         let removes_app = matches!(command, Command::App(AppCommand::Remove(_)));
         let refused = |kind, why: &dyn ToString| {
             Ok(Answer::Changed(Err(ChangeRefused {
@@ -623,14 +644,16 @@ impl Requests {
         }
     }
 
-    fn check_form(&self, form: u8) -> Result<(), Failure> {
+    fn check_format(&self, format: u8) -> Result<(), Failure> {
         if self.raft.leadership().borrow().is_none() {
             return Err(Failure::NotLeader { leader: None });
         }
-        let cannot = self.raft.cannot_read(form);
+
+        let cannot = self.raft.cannot_read(format);
         if cannot.is_empty() {
             return Ok(());
         }
+
         let nodes: Vec<String> = cannot.iter().map(ToString::to_string).collect();
         let why = format!(
             "the first use of this needs all directory nodes, so that none is left that can't read it; node {} runs an \
@@ -641,15 +664,12 @@ impl Requests {
     }
 
     async fn end(&self, epoch: Epoch, reason: Reason, fenced: bool) -> Result<Answer, Failure> {
-        match self
-            .proposals
-            .propose(Command::EndSession {
-                epoch,
-                reason,
-                fenced,
-            })
-            .await?
-        {
+        let command = Command::EndSession {
+            epoch,
+            reason,
+            fenced,
+        };
+        match self.proposals.propose(command).await? {
             (_, Outcome::Ended(existed)) => Ok(Answer::Ended { existed }),
             (_, other) => unreachable!("ending a session has an outcome of its own, not {other:?}"),
         }
@@ -657,11 +677,12 @@ impl Requests {
 
     /// The group as this node sees it, completed by the leader, which alone knows the members that
     /// answer and the position of their logs.
-    async fn cluster_as_led(&self) -> Cluster {
+    async fn cluster_with_leader_view(&self) -> Cluster {
         let mut cluster = self.cluster();
         if cluster.leader == cluster.node {
             return cluster;
         }
+
         if let Ok(Answer::Cluster(led)) = self
             .others
             .ask(DirectoryRequest::Members, MEMBERS_TIMEOUT)
@@ -698,24 +719,22 @@ impl Requests {
         let status = self.raft.status();
         let last = status.last_log.unwrap_or(0);
         // Only the leader knows the log positions of others.
-        let follows =
-            |member: &&raft::Member| status.role == Role::Leader && member.id != status.id;
         let lag = |member: &raft::Member| {
-            Some(member)
-                .filter(follows)
-                .map(|member| last.saturating_sub(member.matched.unwrap_or(0)))
+            let follows = status.role == Role::Leader && member.id != status.id;
+            follows.then(|| last.saturating_sub(member.matched.unwrap_or(0)))
         };
+
         let members = status.members.iter().map(|member| {
             let here = member.id == status.id;
             Member {
                 id: member.id,
-                role: role_word(member.role).to_owned(),
+                role: role_name(member.role).to_owned(),
                 peer: member.addresses.peer.clone(),
                 api: member.addresses.api.clone(),
                 state: if here {
-                    own_word(status.role)
+                    own_state_name(status.role)
                 } else {
-                    state_word(member)
+                    state_name(member)
                 }
                 .to_owned(),
                 last_log: if here {
@@ -728,6 +747,7 @@ impl Requests {
                 lag: lag(member),
             }
         });
+
         Cluster {
             cluster: status.cluster.clone(),
             node: Some(status.id),
@@ -746,18 +766,19 @@ impl Requests {
     /// to end, so this waits a moment, and callers need not ask again and again. If there is no
     /// leader by then, a majority is missing.
     async fn point_to_leader(&self, failure: Failure) -> Failure {
-        let mut office = self.raft.leadership();
-        let holds_office = office.borrow().is_some();
+        let mut leadership = self.raft.leadership();
+        let is_leader = leadership.borrow().is_some();
         match failure {
             // This node believes that it leads, but could not confirm it: a majority may be
             // elsewhere.
-            Failure::NotLeader { leader: None } if holds_office => return Failure::NoQuorum,
+            Failure::NotLeader { leader: None } if is_leader => return Failure::NoQuorum,
             Failure::NotLeader { leader: None } => {}
             // A new leader that is not in office yet has not heard from anybody, which proves
             // nothing.
-            Failure::NoQuorum if !holds_office => {}
+            Failure::NoQuorum if !is_leader => {}
             failure => return failure,
         }
+
         let mut changes = self.raft.status_changes();
         let known = Deadline::after(LEADER_WITHIN).limit(async {
             loop {
@@ -765,20 +786,22 @@ impl Requests {
                 let leads = |member: &&raft::Member| match status.leader {
                     // This node counts as the leader only once it can take requests.
                     Some(leader) if leader == status.id => {
-                        member.id == leader && office.borrow().is_some()
+                        member.id == leader && leadership.borrow().is_some()
                     }
                     leader => leader == Some(member.id),
                 };
                 if let Some(member) = status.members.iter().find(leads) {
                     return Some((member.id, member.addresses.peer.clone()));
                 }
+
                 let changed = tokio::select! {
                     changed = changes.changed() => changed,
-                    changed = office.changed() => changed,
+                    changed = leadership.changed() => changed,
                 };
                 changed.ok()?;
             }
         });
+
         match known.await {
             Ok(leader) => Failure::NotLeader { leader },
             Err(_) => Failure::NoQuorum,
@@ -786,14 +809,14 @@ impl Requests {
     }
 }
 
-fn role_word(role: MemberRole) -> &'static str {
+fn role_name(role: MemberRole) -> &'static str {
     match role {
         MemberRole::Voter => "voter",
         MemberRole::Learner => "learner",
     }
 }
 
-fn own_word(role: Role) -> &'static str {
+fn own_state_name(role: Role) -> &'static str {
     match role {
         Role::Leader => "leader",
         Role::Follower => "follower",
@@ -803,7 +826,7 @@ fn own_word(role: Role) -> &'static str {
 }
 
 /// State of another member, as seen from this node.
-fn state_word(member: &raft::Member) -> &'static str {
+fn state_name(member: &raft::Member) -> &'static str {
     match (member.state, member.role) {
         (MemberState::Leader, _) => "leader",
         (MemberState::Following, MemberRole::Voter) => "follower",

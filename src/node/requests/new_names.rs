@@ -18,9 +18,11 @@ pub(crate) struct NewNames {
 impl NewNames {
     /// Names of a batch; `None` for one of our own gateways, which waits for each client alone.
     pub(super) fn of_custom_gateway(directory: &Directory, batch: &Batch) -> Option<Self> {
-        directory
-            .session(batch.epoch)
-            .filter(|live| live.session.addresses.peer.is_none())?;
+        let live = directory.session(batch.epoch)?;
+        if live.session.addresses.peer.is_some() {
+            return None;
+        }
+
         let mut names = Self::default();
         for op in &batch.ops {
             match op {

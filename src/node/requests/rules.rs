@@ -1,6 +1,6 @@
 //! Requests that change message rules.
 
-use switchboard_directory::{Command, FORM_9, Outcome, RuleCommand, RuleRefused, scope};
+use switchboard_directory::{Command, FORMAT_9, Outcome, RuleCommand, RuleRefused, scope};
 use switchboard_push::view::View;
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 use switchboard_wire::request::RuleRequest;
@@ -26,42 +26,40 @@ impl Requests {
     }
 
     pub(super) async fn propose_rule(&self, command: RuleCommand) -> Result<Answer, Failure> {
-        if self.state.read().form() < FORM_9 {
-            self.check_form(FORM_9)?;
+        if self.state.read().format() < FORMAT_9 {
+            self.check_format(FORMAT_9)?;
         }
+
         let refused = |kind, why: RuleRefused| {
             Err(ChangeRefused {
                 kind,
                 why: why.to_string(),
             })
         };
-        Ok(Answer::Changed(
-            match self
-                .gateway_versions
-                .propose(Command::Rule(command))
-                .await?
-            {
-                (revision, Outcome::Rule(Ok(_))) => Ok(revision),
-                (_, Outcome::Rule(Err(why @ RuleRefused::Invalid))) => {
-                    return Err(Failure::Refused {
-                        why: why.to_string(),
-                    });
-                }
-                (_, Outcome::Rule(Err(why @ RuleRefused::NoApp))) => {
-                    refused(ChangeRefusal::NoMember, why)
-                }
-                (_, Outcome::Rule(Err(why @ RuleRefused::TooMany))) => {
-                    refused(ChangeRefusal::Conflict, why)
-                }
-                (_, other) => unreachable!("a rule has an outcome of its own, not {other:?}"),
-            },
-        ))
+        let command = Command::Rule(command);
+        let changed = match self.gateway_versions.propose(command).await? {
+            (revision, Outcome::Rule(Ok(_))) => Ok(revision),
+            (_, Outcome::Rule(Err(why @ RuleRefused::Invalid))) => {
+                return Err(Failure::Refused {
+                    why: why.to_string(),
+                });
+            }
+            (_, Outcome::Rule(Err(why @ RuleRefused::NoApp))) => {
+                refused(ChangeRefusal::NoMember, why)
+            }
+            (_, Outcome::Rule(Err(why @ RuleRefused::TooMany))) => {
+                refused(ChangeRefusal::Conflict, why)
+            }
+            (_, other) => unreachable!("a rule has an outcome of its own, not {other:?}"),
+        };
+        Ok(Answer::Changed(changed))
     }
 
     /// Command for a request. A refusal here writes no entry, and so leaves the format as it is.
     fn rule_command(&self, request: RuleRequest) -> Result<RuleCommand, ChangeRefused> {
         let refused = |kind, why| Err(ChangeRefused { kind, why });
         let rules = self.state.rules();
+
         match request {
             RuleRequest::Put(rule) => Ok(self.stores.put(rule)),
             RuleRequest::Remove(name) => match rules.of_app(scope::app_of(&name)) {

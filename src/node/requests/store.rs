@@ -16,8 +16,11 @@ use switchboard_wire::versions::STORE_MOVES;
 use super::Requests;
 use crate::store_move::{Destination, Loss, MoveFailure};
 
-/// Longest wait of a removal for a move, and of a move itself. Callers wait 12 s and 2 s.
-const ANSWER_WITHIN: (Duration, Duration) = (Duration::from_secs(7), Duration::from_millis(1200));
+/// Longest wait of a removal for the move of the store. Callers wait 12 s.
+const REMOVAL_ANSWER_WITHIN: Duration = Duration::from_secs(7);
+
+/// Longest wait of a request for a move. Callers wait 2 s.
+const MOVE_ANSWER_WITHIN: Duration = Duration::from_millis(1200);
 
 fn refused(kind: ChangeRefusal, why: String) -> Result<Answer, Failure> {
     Ok(Answer::Changed(Err(ChangeRefused { kind, why })))
@@ -47,9 +50,13 @@ fn keeping_store(why: &str) -> Result<Answer, Failure> {
 
 /// Adds the cause of a loss to the answer of a change that was made.
 fn with_loss(answer: Answer, loss: Option<MoveFailure>, version: u8) -> Answer {
-    let (&Answer::Changed(Ok(revision)), Some(MoveFailure { why, .. })) = (&answer, loss) else {
+    let Answer::Changed(Ok(revision)) = answer else {
         return answer;
     };
+    let Some(MoveFailure { why, .. }) = loss else {
+        return answer;
+    };
+
     tracing::warn!(
         why,
         "the message store leaves its node without its messages"
@@ -69,7 +76,9 @@ impl Requests {
         allowed: Loss,
         version: u8,
     ) -> Result<Answer, Failure> {
-        let (removal, destination) = (GroupChange::Remove { id }, Destination::AwayFrom(id));
+        let removal = GroupChange::Remove { id };
+        let destination = Destination::AwayFrom(id);
+
         let members = self.raft.status().members;
         let has_other_voter = members
             .iter()
@@ -77,6 +86,7 @@ impl Requests {
         if !has_other_voter || members.iter().all(|member| member.id != id) {
             return self.change(removal).await;
         }
+
         // Without a store to lose, the change itself names the obstacle.
         if let Err(failure) = self.confirm_leadership().await
             && self
@@ -89,21 +99,19 @@ impl Requests {
 
         let failure = self
             .mover
-            .advance(destination, allowed, ANSWER_WITHIN.0)
+            .advance(destination, allowed, REMOVAL_ANSWER_WITHIN)
             .await
             .err();
-        let _turn = self.mover.turn.lock().await;
-        match (self.mover.misplaced(destination), failure) {
-            (None, _) => self.change(removal).await,
-            (Some(_), None) => moving(version),
-            (
-                Some(_),
-                Some(MoveFailure {
-                    why,
-                    is_store_alive: true,
-                }),
-            ) => keeping_store(&why),
-            (Some(_), loss) => Ok(with_loss(self.change(removal).await?, loss, version)),
+
+        let _guard = self.mover.change_lock.lock().await;
+        if self.mover.misplaced(destination).is_none() {
+            return self.change(removal).await;
+        }
+
+        match failure {
+            None => moving(version),
+            Some(failure) if failure.is_store_alive => keeping_store(&failure.why),
+            loss => Ok(with_loss(self.change(removal).await?, loss, version)),
         }
     }
 
@@ -120,19 +128,15 @@ impl Requests {
                 "the cluster stores messages in Redis, and no node has them; see --message-store";
             return refused(ChangeRefusal::Conflict, why.to_owned());
         }
-        if self
-            .raft
-            .status()
-            .members
-            .iter()
-            .all(|member| member.id != node)
-        {
+
+        if !self.stores.is_member(node) {
             return refused(
                 ChangeRefusal::NoMember,
                 format!("node {node} is no member of the cluster"),
             );
         }
-        let answer_by = Deadline::after(ANSWER_WITHIN.1);
+
+        let answer_by = Deadline::after(MOVE_ANSWER_WITHIN);
         let loss = self
             .mover
             .advance(Destination::Node(node), allowed, answer_by.left())
@@ -141,19 +145,20 @@ impl Requests {
         // A caller of an earlier release would not ask again.
         if loss.is_none()
             && version >= STORE_MOVES
-            && answer_by.limit(self.mover.turn.lock()).await.is_err()
+            && answer_by
+                .limit(self.mover.change_lock.lock())
+                .await
+                .is_err()
         {
             return moving(version);
         }
+
         let former = self.view.store_choice();
         match loss {
             None if former.is_some_and(|store| !store.is_external && store.node != node) => {
                 moving(version)
             }
-            Some(MoveFailure {
-                why,
-                is_store_alive: true,
-            }) => keeping_store(&why),
+            Some(failure) if failure.is_store_alive => keeping_store(&failure.why),
             loss => {
                 let command = RuleCommand::ChooseStore {
                     store: StoreChoice::new(node, false),

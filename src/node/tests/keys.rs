@@ -31,7 +31,7 @@ async fn ask(directory: &Directory, request: DirectoryRequest) -> Answer {
     let answered = tokio::time::timeout(patience(), async {
         loop {
             match directory.ask(request.clone(), patience()).await {
-                Err(Failure::Refused { why }) if why.contains("needs all directory nodes") => {}
+                Err(Failure::Refused { .. }) => {}
                 answer => return answer.unwrap(),
             }
         }
@@ -124,10 +124,8 @@ struct LoneMember {
 
 impl LoneMember {
     async fn start(data: &Path, first_key: &str) -> Self {
-        let (api, peer) = (
-            Listener::bind("127.0.0.1:0").await.unwrap(),
-            Listener::bind("127.0.0.1:0").await.unwrap(),
-        );
+        let api = Listener::bind("127.0.0.1:0").await.unwrap();
+        let peer = Listener::bind("127.0.0.1:0").await.unwrap();
         let address = peer.address().to_string();
         let settings = Settings {
             id: 1,
@@ -142,7 +140,8 @@ impl LoneMember {
         let node = Node::start_on(settings, api, peer, stop.clone())
             .await
             .unwrap();
-        let (cluster, name) = ("test".to_owned(), "a test".to_owned());
+        let cluster = "test".to_owned();
+        let name = "a test".to_owned();
         Self {
             node,
             stop,
@@ -179,7 +178,8 @@ impl LoneMember {
             )
             .await
             .unwrap();
-        let (http, url) = (Client::new(), format!("http://{}/v1/bans", self.node.api));
+        let http = Client::new();
+        let url = format!("http://{}/v1/bans", self.node.api);
         let since = Instant::now();
         loop {
             let answer = http

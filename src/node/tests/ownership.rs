@@ -84,7 +84,8 @@ impl Group {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_renews_and_ignores_what_it_is_asked_for_blocks_nobody_for_ever() {
     let group = group(3).await;
-    let (old, new) = (group.session("gw-1").await, group.session("gw-2").await);
+    let old = group.session("gw-1").await;
+    let new = group.session("gw-2").await;
     group
         .batch(old, vec![exclusive(1, "alice"), exclusive(2, "bob")])
         .await;
@@ -93,7 +94,8 @@ async fn a_gateway_that_renews_and_ignores_what_it_is_asked_for_blocks_nobody_fo
         [OpOutcome::Pending]
     );
 
-    let (asked, mut renewals) = (Instant::now(), tokio::time::interval(RENEW_EVERY));
+    let asked = Instant::now();
+    let mut renewals = tokio::time::interval(RENEW_EVERY);
     let ignored = loop {
         let (mine, other) = tokio::join!(
             group.directory.ask_once(DirectoryRequest::Renew {

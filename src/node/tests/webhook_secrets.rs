@@ -78,13 +78,12 @@ async fn backup(node: &Node) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_a_cluster_secret_no_backup_and_no_new_entry_contains_the_secret_of_a_webhook() {
-    let (data, file) = (
-        tempfile::tempdir().unwrap(),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let data = tempfile::tempdir().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "0123456789abcdef".repeat(4)).unwrap();
     let bind = || Listener::bind("127.0.0.1:0");
-    let (api, peer) = (bind().await.unwrap(), bind().await.unwrap());
+    let api = bind().await.unwrap();
+    let peer = bind().await.unwrap();
     let addresses = [api.address().to_string(), peer.address().to_string()];
     let settings = Settings {
         id: 1,

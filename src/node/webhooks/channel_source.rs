@@ -11,15 +11,36 @@ use switchboard_directory::{ChannelChange, FeedPlace, Movement};
 /// Time in which a client can come back without causing a webhook, in ms.
 const RETURN_MS: u64 = 3000;
 
-/// Channel, and member if any.
-type Subject = (Arc<str>, Option<Arc<str>>);
+/// Channel or member that a change concerns.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    channel: Arc<str>,
+    user: Option<Arc<str>>,
+}
+
+impl Subject {
+    fn of(change: &ChannelChange) -> Self {
+        Self {
+            channel: Arc::clone(&change.channel),
+            user: change.user.clone(),
+        }
+    }
+}
+
+/// Change that waits: a departure, or a later change of its channel.
+#[derive(Debug)]
+struct HeldChange {
+    place: FeedPlace,
+    channel: Arc<str>,
+    /// End of its own wait, in ms since 1970; 0 if it only waits behind a departure.
+    until_ms: u64,
+}
 
 /// Changes that were read and not returned yet.
 #[derive(Debug, Default)]
 pub(super) struct ChannelSource {
     changes: BTreeMap<FeedPlace, ChannelChange>,
-    /// Places that wait, each with its channel and the end of its own wait in ms.
-    held: VecDeque<(FeedPlace, Arc<str>, u64)>,
+    held: VecDeque<HeldChange>,
     /// Last place of each channel among these.
     held_channels: BTreeMap<Arc<str>, FeedPlace>,
     departures: BTreeMap<Subject, FeedPlace>,
@@ -30,10 +51,9 @@ impl ChannelSource {
     /// Adds the next change of the log.
     pub(super) fn add(&mut self, place: FeedPlace, at_ms: u64, change: ChannelChange) {
         self.release(at_ms);
-        let (channel, subject) = (
-            Arc::clone(&change.channel),
-            (Arc::clone(&change.channel), change.user.clone()),
-        );
+
+        let channel = Arc::clone(&change.channel);
+        let subject = Subject::of(&change);
         let is_departure = change.movement == Movement::Departure;
         if is_departure {
             self.departures.insert(subject, place);
@@ -41,13 +61,14 @@ impl ChannelSource {
             self.changes.remove(&departure);
             return;
         }
+
         self.changes.insert(place, change);
         if is_departure || self.held_channels.contains_key(&channel) {
-            self.held.push_back((
+            self.held.push_back(HeldChange {
                 place,
-                Arc::clone(&channel),
-                if is_departure { at_ms + RETURN_MS } else { 0 },
-            ));
+                channel: Arc::clone(&channel),
+                until_ms: if is_departure { at_ms + RETURN_MS } else { 0 },
+            });
             self.held_channels.insert(channel, place);
         } else {
             self.due.push_back(place);
@@ -56,15 +77,18 @@ impl ChannelSource {
 
     /// Ends the waits up to a time before which all changes were added.
     pub(super) fn release(&mut self, now_ms: u64) {
-        while let Some((place, channel, _)) = self.held.pop_front_if(|(place, _, until_ms)| {
-            *until_ms <= now_ms || !self.changes.contains_key(place)
-        }) {
+        let is_over = |held: &mut HeldChange| {
+            held.until_ms <= now_ms || !self.changes.contains_key(&held.place)
+        };
+
+        while let Some(HeldChange { place, channel, .. }) = self.held.pop_front_if(is_over) {
             if self.held_channels.get(&channel) == Some(&place) {
                 self.held_channels.remove(&channel);
             }
+
             if let Some(change) = self.changes.get(&place) {
                 if change.movement == Movement::Departure {
-                    self.departures.remove(&(channel, change.user.clone()));
+                    self.departures.remove(&Subject::of(change));
                 }
                 self.due.push_back(place);
             }

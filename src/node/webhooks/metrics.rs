@@ -12,20 +12,27 @@ pub(super) struct WebhookMetrics {
     dead: Counter,
     waiting: Gauge,
     /// This receiver's share of `waiting`.
-    waits: usize,
+    own_waiting: usize,
 }
 
 impl WebhookMetrics {
     pub(super) fn new(process: &Arc<str>) -> Self {
-        let requests = |result: &'static str| counter!("switchboard_webhook_requests_total", "process" => Arc::clone(process), "result" => result);
-        let events = |outcome: &'static str| counter!("switchboard_webhook_events_total", "process" => Arc::clone(process), "outcome" => outcome);
+        let requests = |result: &'static str| {
+            counter!("switchboard_webhook_requests_total",
+                "process" => Arc::clone(process), "result" => result)
+        };
+        let events = |outcome: &'static str| {
+            counter!("switchboard_webhook_events_total",
+                "process" => Arc::clone(process), "outcome" => outcome)
+        };
+
         Self {
             taken: requests("taken"),
             refused: requests("refused"),
             delivered: events("delivered"),
             dead: events("dead"),
             waiting: gauge!("switchboard_webhook_waiting_events", "process" => Arc::clone(process)),
-            waits: 0,
+            own_waiting: 0,
         }
     }
 
@@ -43,14 +50,15 @@ impl WebhookMetrics {
     }
 
     /// Sets the number of changes that wait now.
-    pub(super) fn wait(&mut self, events: usize) {
-        self.waiting.increment(events as f64 - self.waits as f64);
-        self.waits = events;
+    pub(super) fn set_waiting(&mut self, events: usize) {
+        self.waiting
+            .increment(events as f64 - self.own_waiting as f64);
+        self.own_waiting = events;
     }
 }
 
 impl Drop for WebhookMetrics {
     fn drop(&mut self) {
-        self.wait(0);
+        self.set_waiting(0);
     }
 }

@@ -1,12 +1,12 @@
 //! Webhooks: the leader posts changes to registered receivers.
 //!
-//! Each receiver has a task, a courier, that limits its cost: a buffer, a few requests in
+//! Each receiver has a task, a sender, that limits its cost: a buffer, a few requests in
 //! flight, one report per second. Changes that the receiver does not take stay among the node's
 //! retained changes. So a slow or dead receiver delays neither the log nor other receivers.
 //!
-//! When leadership moves, nothing is lost. A courier reports only completed changes, through the
+//! When leadership moves, nothing is lost. A sender reports only completed changes, through the
 //! log, and the next leader continues there and repeats all others. The order of a user's changes
-//! holds as well: a courier sends the next one only after the receiver has taken the one before. So
+//! holds as well: a sender sends the next one only after the receiver has taken the one before. So
 //! changes arrive in order the first time, even while a deposed leader still sends.
 
 mod channel_source;
@@ -33,7 +33,7 @@ use crate::leases::Leases;
 use crate::log::proposals::Proposals;
 use crate::log::replicated::ReplicatedDirectory;
 use crate::webhook_secrets::WebhookSecrets;
-use route::{CourierContext, ProposeFn};
+use route::{ProposeFn, SenderContext};
 
 /// Interval of the checks for new and removed webhooks, and for leadership.
 const TICK: Duration = Duration::from_millis(100);
@@ -42,11 +42,11 @@ const TICK: Duration = Duration::from_millis(100);
 /// Monday.
 pub const WEBHOOK_DEAD_AFTER: Duration = Duration::from_secs(3 * 24 * 3600);
 
-/// Runs a courier for every webhook.
+/// Runs a sender for every webhook.
 pub(super) struct Webhooks {
     state: Arc<ReplicatedDirectory>,
     leases: Leases,
-    shared: CourierContext,
+    shared: SenderContext,
 }
 
 impl Webhooks {
@@ -63,10 +63,11 @@ impl Webhooks {
         let http = http.answer_bytes_max(ANSWER_BYTES_MAX);
         let process = Arc::clone(&feeds.process);
         let retry_policy = RetryPolicy::new(dead_after);
+
         Self {
             state,
             leases,
-            shared: CourierContext {
+            shared: SenderContext {
                 feeds,
                 http,
                 secrets,
@@ -79,19 +80,22 @@ impl Webhooks {
     }
 
     pub(super) async fn run(self) {
-        let (mut tasks, mut couriers) = (JoinSet::new(), BTreeMap::<Revision, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut senders = BTreeMap::<Revision, AbortHandle>::new();
         let mut leadership = None;
         let mut ticks = self.leases.ticks(TICK);
+
         loop {
             ticks.next().await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
-                // Another leader may have sent these changes since, so these couriers are out of
+                // Another leader may have sent these changes since, so these senders are out of
                 // date.
                 tasks.abort_all();
-                couriers.clear();
+                senders.clear();
                 leadership = now;
             }
+
             while let Some(ended) = tasks.try_join_next() {
                 if let Err(error) = ended
                     && error.is_panic()
@@ -99,21 +103,23 @@ impl Webhooks {
                     tracing::error!(%error, "deliveries to a webhook failed; they continue from the last recorded progress");
                 }
             }
+
             let registered = if leadership.is_some() {
                 self.registered()
             } else {
                 BTreeMap::new()
             };
-            couriers.retain(|id, courier| {
-                let goes_on = registered.contains_key(id) && !courier.is_finished();
+            senders.retain(|id, sender| {
+                let goes_on = registered.contains_key(id) && !sender.is_finished();
                 if !goes_on {
-                    courier.abort();
+                    sender.abort();
                 }
                 goes_on
             });
+
             for (id, (registered, grace)) in registered {
-                couriers.entry(id).or_insert_with(|| {
-                    tasks.spawn(self.shared.courier(id, &registered, grace).run())
+                senders.entry(id).or_insert_with(|| {
+                    tasks.spawn(self.shared.sender(id, &registered, grace).run())
                 });
             }
         }

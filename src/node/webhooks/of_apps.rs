@@ -16,7 +16,7 @@ use switchboard_api::courier::{Courier, CourierNews, PostError, REPORT_EVERY, Ro
 use switchboard_api::pusher::webhooks::{AppReceiver, WebhookPoster, event_json, receiver_key};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
-    App, AppCommand, AppOutboxes, AppWebhook, Command, DeadLetter, FORM_8, FeedPlace, Outcome,
+    App, AppCommand, AppOutboxes, AppWebhook, Command, DeadLetter, FORMAT_8, FeedPlace, Outcome,
     ReceiverProgress, ReceiverReport, Revision, WebhookReport,
 };
 use switchboard_runtime::clock;
@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 use super::TICK;
 use super::channel_source::ChannelSource;
 use crate::leases::Leases;
-use crate::log::adoption::Adoption;
+use crate::log::format_upgrade::FormatUpgrade;
 
 /// Time that an arrival may take from its proposal to this node, in ms.
 const COMMIT_MS: u64 = 100;
@@ -35,55 +35,62 @@ const READ_MAX: usize = 256;
 
 /// Task that posts the outboxes of all apps while this node leads.
 pub(crate) struct AppWebhooks {
-    pub(crate) adoption: Adoption,
+    pub(crate) format_upgrade: FormatUpgrade,
     pub(crate) leases: Leases,
     pub(crate) poster: Arc<WebhookPoster>,
     pub(crate) dead_after: Duration,
 }
 
-/// Courier of a receiver. Dropping it ends its task.
-struct RunningCourier {
+/// Sender of a receiver. Dropping it ends its task.
+struct RunningSender {
     task: JoinSet<()>,
-    /// App at the start of the courier.
+    /// App at the start of the sender.
     app: Arc<App>,
     /// Revision up to which the receiver needs no change.
     posted: Arc<AtomicU64>,
 }
 
-/// Couriers of the apps that have waiting changes, by the key of their receiver.
-type Couriers = BTreeMap<Arc<str>, BTreeMap<u64, RunningCourier>>;
+/// Senders of the apps that have waiting changes, by the key of their receiver.
+type Senders = BTreeMap<Arc<str>, BTreeMap<u64, RunningSender>>;
 
 impl AppWebhooks {
     pub(crate) async fn run(self) {
-        let (mut leadership, mut couriers, mut report) =
-            (None, Couriers::new(), Deadline::after(Duration::ZERO));
+        let mut leadership = None;
+        let mut senders = Senders::new();
+        let mut report = Deadline::after(Duration::ZERO);
         let mut dropped = BTreeMap::new();
         let mut ticks = self.leases.ticks(TICK);
+
         loop {
             ticks.next().await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
-                couriers.clear();
+                senders.clear();
                 leadership = now;
             }
+
             let waiting = self.waiting(&mut dropped, leadership.is_some());
-            couriers.retain(|app, _| waiting.contains_key(app));
+            senders.retain(|app, _| waiting.contains_key(app));
             if leadership.is_none() {
                 continue;
             }
+
             let apps = self.poster.backend.apps();
             for app in waiting.keys().filter_map(|id| apps.get(id)) {
-                self.keep_couriers(app, couriers.entry(Arc::clone(&app.id)).or_default());
+                self.update_senders(app, senders.entry(Arc::clone(&app.id)).or_default());
             }
+
             if report.has_passed() {
                 report = Deadline::after(REPORT_EVERY);
                 let has_webhooks = || apps.iter().any(|app| !app.webhooks.is_empty());
-                let is_needed = self.adoption.state.read().form() < FORM_8 && has_webhooks();
+                let is_needed =
+                    self.format_upgrade.state.read().format() < FORMAT_8 && has_webhooks();
+
                 // The next round makes up for what fails.
-                let _ = report
-                    .limit(async { is_needed && self.adoption.form_8().await })
-                    .await;
-                let _ = report.limit(self.forget_posted(&couriers, &waiting)).await;
+                if is_needed {
+                    let _ = report.limit(self.format_upgrade.ensure_format_8()).await;
+                }
+                let _ = report.limit(self.forget_posted(&senders, &waiting)).await;
             }
         }
     }
@@ -95,40 +102,43 @@ impl AppWebhooks {
         dropped: &mut BTreeMap<Arc<str>, u64>,
         leads: bool,
     ) -> BTreeMap<Arc<str>, Revision> {
-        let (mut waiting, mut totals) = (BTreeMap::new(), BTreeMap::<Arc<str>, u64>::new());
-        self.adoption.state.forget_unstored();
-        for (app, outbox) in self.adoption.state.outboxes().iter().flatten() {
-            waiting.extend(
-                outbox
-                    .changes
-                    .get_max()
-                    .map(|(last, _)| (Arc::clone(app), last.revision)),
-            );
+        let mut waiting = BTreeMap::new();
+        let mut totals = BTreeMap::<Arc<str>, u64>::new();
+
+        self.format_upgrade.state.forget_unstored();
+        for (app, outbox) in self.format_upgrade.state.outboxes().iter().flatten() {
+            if let Some((last, _)) = outbox.changes.get_max() {
+                waiting.insert(Arc::clone(app), last.revision);
+            }
             if outbox.dropped > 0 {
                 *totals.entry(Arc::clone(app)).or_default() += outbox.dropped;
             }
         }
-        for (app, total) in totals.iter().filter(|_| leads) {
-            let new = total.saturating_sub(dropped.get(app).copied().unwrap_or(0));
-            self.poster
-                .lose(app, new, "too many events wait for the receivers");
+
+        if leads {
+            for (app, total) in &totals {
+                let new = total.saturating_sub(dropped.get(app).copied().unwrap_or(0));
+                self.poster
+                    .lose(app, new, "too many events wait for the receivers");
+            }
         }
         *dropped = totals;
         waiting
     }
 
-    fn keep_couriers(&self, app: &App, running: &mut BTreeMap<u64, RunningCourier>) {
+    fn update_senders(&self, app: &App, running: &mut BTreeMap<u64, RunningSender>) {
         let wanted: BTreeMap<u64, &AppWebhook> = app
             .webhooks
             .iter()
             .map(|webhook| (receiver_key(webhook), webhook))
             .collect();
         // A task ends only by a panic, and then begins again.
-        running.retain(|key, courier| {
+        running.retain(|key, sender| {
             wanted.contains_key(key)
-                && app.continues(&courier.app)
-                && courier.task.try_join_next().is_none()
+                && app.continues(&sender.app)
+                && sender.task.try_join_next().is_none()
         });
+
         for (key, webhook) in wanted {
             running
                 .entry(key)
@@ -136,9 +146,9 @@ impl AppWebhooks {
         }
     }
 
-    fn start(&self, app: &App, key: u64, webhook: &AppWebhook) -> RunningCourier {
+    fn start(&self, app: &App, key: u64, webhook: &AppWebhook) -> RunningSender {
         let (posted, mut recorded) = {
-            let directory = self.adoption.state.read();
+            let directory = self.format_upgrade.state.read();
             let known = directory
                 .outboxes()
                 .get(&app.id)
@@ -150,59 +160,60 @@ impl AppWebhooks {
         };
         recorded.next = recorded.next.max(FeedPlace::after((posted, None)));
         let posted = Arc::new(AtomicU64::new(posted_of(&recorded)));
+
         let receiver = AppReceiver::new(&self.poster, app, webhook);
         let app = Arc::clone(&receiver.app);
-        let courier = Courier::new(
+        let sender = Courier::new(
             receiver.policy(self.dead_after),
             REPORT_EVERY,
             recorded,
             |read| OutboxRoute {
                 receiver,
-                adoption: self.adoption.clone(),
+                format_upgrade: self.format_upgrade.clone(),
                 source: ChannelSource::default(),
                 read,
                 posted: Arc::clone(&posted),
             },
         );
+
         let mut task = JoinSet::new();
-        task.spawn(courier.run());
-        RunningCourier { task, app, posted }
+        task.spawn(sender.run());
+        RunningSender { task, app, posted }
     }
 
     /// Removes the changes that no receiver needs.
-    async fn forget_posted(&self, couriers: &Couriers, waiting: &BTreeMap<Arc<str>, Revision>) {
-        let report = |(app, running): (&Arc<str>, &BTreeMap<u64, RunningCourier>)| {
+    async fn forget_posted(&self, senders: &Senders, waiting: &BTreeMap<Arc<str>, Revision>) {
+        let mut proposals = Vec::new();
+        for (app, running) in senders {
             let posted = running
                 .values()
-                .map(|courier| courier.posted.load(Ordering::Relaxed))
+                .map(|sender| sender.posted.load(Ordering::Relaxed))
                 .min()
                 .unwrap_or(waiting[app]);
             let command = Command::App(AppCommand::ReportWebhooks {
                 app: Arc::clone(app),
                 posted,
             });
-            (posted > self.adoption.state.read().posted(app))
-                .then(|| self.adoption.proposals.propose(command))
-        };
-        join_all(couriers.iter().filter_map(report).collect::<Vec<_>>()).await;
+            if posted > self.format_upgrade.state.read().posted(app) {
+                proposals.push(self.format_upgrade.proposals.propose(command));
+            }
+        }
+
+        join_all(proposals).await;
     }
 }
 
 /// Revision up to which a receiver needs no change.
 fn posted_of(report: &WebhookReport) -> Revision {
-    report
-        .behind
-        .iter()
-        .map(|(_, place)| *place)
-        .fold(report.next, FeedPlace::min)
-        .revision
-        .saturating_sub(1)
+    let behind = report.behind.iter().map(|(_, place)| *place);
+    let first_needed = behind.fold(report.next, FeedPlace::min);
+    first_needed.revision.saturating_sub(1)
 }
 
 /// Route from the outbox of an app to one of its receivers.
 struct OutboxRoute {
     receiver: AppReceiver,
-    adoption: Adoption,
+    format_upgrade: FormatUpgrade,
     source: ChannelSource,
     /// Place before which everything was read.
     read: FeedPlace,
@@ -212,7 +223,8 @@ struct OutboxRoute {
 impl OutboxRoute {
     /// Reads the next changes. Returns whether more are there.
     fn read_on(&mut self) -> bool {
-        let (now_ms, outboxes) = (clock::wall_ms(), self.adoption.state.outboxes());
+        let now_ms = clock::wall_ms();
+        let outboxes = self.format_upgrade.state.outboxes();
         let of_app = outboxes
             .iter()
             .filter_map(|outboxes: &AppOutboxes| outboxes.get(&self.receiver.app.id));
@@ -220,11 +232,13 @@ impl OutboxRoute {
         let mut changes = of_app
             .flat_map(|outbox| outbox.changes.range(from..))
             .peekable();
+
         for _ in 0..READ_MAX {
             let Some((place, (at_ms, change))) = changes.next() else {
                 self.source.release(now_ms.saturating_sub(COMMIT_MS));
                 return false;
             };
+
             self.source.add(*place, *at_ms, change.clone());
             let is_last = changes
                 .peek()
@@ -251,6 +265,7 @@ impl Route for OutboxRoute {
                     return SourceItem::Event(Some(change.channel), place, json);
                 }
             }
+
             if !has_more {
                 tokio::time::sleep(TICK).await;
             }
@@ -267,26 +282,27 @@ impl Route for OutboxRoute {
     }
 
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {
-        let (adoption, posted, up_to) = (
-            self.adoption.clone(),
-            Arc::clone(&self.posted),
-            posted_of(&report),
-        );
+        let format_upgrade = self.format_upgrade.clone();
+        let posted = Arc::clone(&self.posted);
+        let up_to = posted_of(&report);
         let command = Command::App(AppCommand::ReportReceiver(Box::new(ReceiverReport {
             app: Arc::clone(&self.receiver.app.id),
             receiver: receiver_key(&self.receiver.webhook),
             current: self.receiver.keys_of_app(),
             progress: ReceiverProgress { report, letters },
         })));
+
         let recorded = async move {
-            let is_stored = adoption.state.read().form() >= FORM_8;
-            let is_done = !is_stored
-                || matches!(
-                    adoption.proposals.propose(command).await,
-                    Ok((_, Outcome::App(Ok(true))))
-                );
-            posted.fetch_max(if is_done { up_to } else { 0 }, Ordering::Relaxed);
-            is_done
+            let is_stored = format_upgrade.state.read().format() >= FORMAT_8;
+            if is_stored {
+                let result = format_upgrade.proposals.propose(command).await;
+                if !matches!(result, Ok((_, Outcome::App(Ok(true))))) {
+                    return false;
+                }
+            }
+
+            posted.fetch_max(up_to, Ordering::Relaxed);
+            true
         };
         recorded.boxed()
     }

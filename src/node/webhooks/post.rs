@@ -17,14 +17,14 @@ use crate::webhook_secrets::{UnusableSecret, WebhookSecrets};
 
 /// Longest wait for an answer. A receiver with more work to do should take the changes and answer
 /// first.
-const WITHIN: Duration = Duration::from_secs(15);
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
 /// Bytes of the request's hash that identify it.
 const NAME_BYTES: usize = 16;
 
 /// Sender of changes to one receiver.
 #[derive(Debug)]
-pub(super) struct Post {
+pub(super) struct SignedPoster {
     http: Client,
     id: String,
     url: Arc<str>,
@@ -34,22 +34,22 @@ pub(super) struct Post {
     signed: OnceLock<SignedPosts>,
 }
 
-impl Post {
+impl SignedPoster {
     pub(super) fn new(
         http: Client,
         secrets: WebhookSecrets,
         id: Revision,
         webhook: &Webhook,
     ) -> Self {
-        let (url, secret) = (secrets.urls().plain(&webhook.url), webhook.secret.clone());
         let post = Self {
             http,
             id: format!("w-{id}"),
-            url,
-            secret,
+            url: secrets.urls().plain(&webhook.url),
+            secret: webhook.secret.clone(),
             secrets,
             signed: OnceLock::new(),
         };
+
         // The cluster secret that decrypts this one may be replaced before the first request.
         let _ = post.signed();
         post
@@ -59,6 +59,7 @@ impl Post {
         if let Some(signed) = self.signed.get() {
             return Ok(signed);
         }
+
         let signer = self.secrets.signer(&self.secret)?;
         Ok(self.signed.get_or_init(|| SignedPosts::new(signer)))
     }
@@ -74,13 +75,16 @@ impl Post {
             .signed()
             .map_err(|why| PostError::refused(&why.to_string()))?;
         let body = body(&self.id, events);
+
         // The same changes get the same id, also when another leader sends them again.
         let name: String = Sha256::digest(&body)
             .iter()
             .take(NAME_BYTES)
             .map(|byte| format!("{byte:02x}"))
             .collect();
-        let (id, now_s) = (format!("{}.{name}", self.id), clock::wall_ms() / 1000);
+        let id = format!("{}.{name}", self.id);
+        let now_s = clock::wall_ms() / 1000;
+
         let send = |mut headers: HeaderMap, within| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             self.http
@@ -88,7 +92,9 @@ impl Post {
         };
         PostError::check(
             signed
-                .post((&id, now_s, &body), WITHIN, send, |answer| answer.status)
+                .post((&id, now_s, &body), ANSWER_WITHIN, send, |answer| {
+                    answer.status
+                })
                 .await,
         )
     }
@@ -97,6 +103,7 @@ impl Post {
 fn body(id: &str, events: &[Bytes]) -> Bytes {
     let mut body =
         BytesMut::with_capacity(64 + events.iter().map(|event| event.len() + 1).sum::<usize>());
+
     body.put_slice(format!(r#"{{"webhook":"{id}","events":["#).as_bytes());
     for (n, event) in events.iter().enumerate() {
         if n > 0 {

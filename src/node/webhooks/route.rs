@@ -13,7 +13,7 @@ use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::Client;
 
 use super::metrics::WebhookMetrics;
-use super::post::Post;
+use super::post::SignedPoster;
 use super::source::{self, Source};
 use crate::feed::Feeds;
 use crate::webhook_secrets::WebhookSecrets;
@@ -21,9 +21,9 @@ use crate::webhook_secrets::WebhookSecrets;
 /// Function that proposes a command and returns whether it took effect.
 pub(super) type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// Settings and services that all couriers share.
+/// Settings and services that all senders share.
 #[derive(Clone)]
-pub(super) struct CourierContext {
+pub(super) struct SenderContext {
     pub(super) feeds: Arc<Feeds>,
     pub(super) http: Client,
     pub(super) secrets: WebhookSecrets,
@@ -36,7 +36,7 @@ pub(super) struct CourierContext {
 /// Route of one webhook.
 pub(super) struct ChangeRoute {
     id: Revision,
-    post: Arc<Post>,
+    post: Arc<SignedPoster>,
     source: Source,
     record: ProposeFn,
     metrics: WebhookMetrics,
@@ -44,10 +44,10 @@ pub(super) struct ChangeRoute {
     losses: LogThrottle,
 }
 
-impl CourierContext {
-    /// Courier that continues where the last report ended. The receiver is told of an offline user
+impl SenderContext {
+    /// Sender that continues where the last report ended. The receiver is told of an offline user
     /// only after `grace`.
-    pub(super) fn courier(
+    pub(super) fn sender(
         &self,
         id: Revision,
         registered: &Registered,
@@ -59,7 +59,7 @@ impl CourierContext {
             registered.report.clone(),
             |from| ChangeRoute {
                 id,
-                post: Arc::new(Post::new(
+                post: Arc::new(SignedPoster::new(
                     self.http.clone(),
                     self.secrets.clone(),
                     id,
@@ -81,8 +81,8 @@ impl Route for ChangeRoute {
 
     async fn next(&mut self) -> SourceItem {
         match self.source.next().await {
-            source::SourceItem::Line(place, shown) => {
-                SourceItem::Event(shown.user, place, shown.item.json)
+            source::SourceItem::Line(place, entry) => {
+                SourceItem::Event(entry.user, place, entry.item.json)
             }
             source::SourceItem::Nothing => SourceItem::Nothing,
             source::SourceItem::Compacted(oldest) => {
@@ -123,7 +123,7 @@ impl Route for ChangeRoute {
     fn note(&mut self, news: CourierNews<'_>) {
         let webhook = self.post.id();
         match news {
-            CourierNews::Waiting(events) => self.metrics.wait(events),
+            CourierNews::Waiting(events) => self.metrics.set_waiting(events),
             CourierNews::Taken(events) => self.metrics.taken(events),
             CourierNews::Refused(_, error) => {
                 tracing::debug!(webhook, %error, "a webhook did not take a request");

@@ -21,7 +21,7 @@ pub(super) struct Source {
     /// Place before which everything was read.
     read: FeedPlace,
     /// Place of the first offline user for whom the receiver's grace is not over.
-    waits: Option<FeedPlace>,
+    first_waiting: Option<FeedPlace>,
     feed: Option<BoxStream<'static, FeedEntry>>,
 }
 
@@ -51,47 +51,51 @@ impl Source {
             offline_after,
             settled: None,
         };
+
         Self {
             feeds,
             wanted,
             read: from,
-            waits: None,
+            first_waiting: None,
             feed: None,
         }
     }
 
     /// Place before which every change was returned or is not wanted.
     pub(super) fn settled(&self) -> FeedPlace {
-        self.waits.unwrap_or(self.read)
+        self.first_waiting.unwrap_or(self.read)
     }
 
     /// Waits for the next item. Cancel-safe.
     pub(super) async fn next(&mut self) -> SourceItem {
         loop {
             if let Some(feed) = &mut self.feed {
-                if let Some(shown) = feed.next().await {
-                    self.read = FeedPlace::after(shown.item.mark);
-                    self.waits = shown.waits;
-                    return shown
+                if let Some(entry) = feed.next().await {
+                    self.read = FeedPlace::after(entry.item.mark);
+                    self.first_waiting = entry.first_waiting;
+                    return entry
                         .place
-                        .map_or(SourceItem::Nothing, |place| SourceItem::Line(place, shown));
+                        .map_or(SourceItem::Nothing, |place| SourceItem::Line(place, entry));
                 }
+
                 self.feed = None;
                 tokio::time::sleep(REOPEN_AFTER).await;
             }
+
             let from = self.read.mark();
             // The log may have recorded a place that the hub reaches a moment later.
             self.feeds.hub.reached(from.0).await;
-            let settled = Some(self.settled().mark());
-            match self.feeds.follow(FeedRequest {
+
+            let request = FeedRequest {
                 from: Some(from),
-                settled,
+                settled: Some(self.settled().mark()),
                 ..self.wanted.clone()
-            }) {
+            };
+            match self.feeds.follow(request) {
                 Ok(feed) => self.feed = Some(feed),
                 Err(FeedError::Compacted { oldest }) => {
                     self.read = self.read.max(FeedPlace::after((oldest, None)));
-                    self.waits = None;
+                    self.first_waiting = None;
                     return SourceItem::Compacted(oldest);
                 }
                 Err(FeedError::Ahead { .. } | FeedError::Unavailable(_)) => {

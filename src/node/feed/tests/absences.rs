@@ -20,7 +20,8 @@ const PAUSE: Duration = Duration::from_millis(700);
 
 /// Wall clock, moved as far as the paused clock.
 pub(in crate::feed) fn wall_ms() -> u64 {
-    let (paused, running) = (Instant::now().into_std(), std::time::Instant::now());
+    let paused = Instant::now().into_std();
+    let running = std::time::Instant::now();
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap();
     clock::wall_ms() + ms(paused.saturating_duration_since(running))
         - ms(running.saturating_duration_since(paused))
@@ -92,7 +93,8 @@ impl TestReader {
                 "no mark leads back: {resume} after {:?}",
                 self.request.from
             );
-            (self.request.from, self.request.settled) = (Some(from), settled);
+            self.request.from = Some(from);
+            self.request.settled = settled;
             line.as_object_mut().unwrap().remove("mark");
             if line["type"] != "progress" {
                 self.lines.push(line);
@@ -199,7 +201,8 @@ async fn a_reader_that_only_knows_a_revision_is_told_of_everybody_who_left_short
 /// Compares two readers of the same changes, one of which is cut off again and again. Returns the
 /// number of `user.offline` lines.
 async fn compare(seed: u64) -> usize {
-    let (mut rng, mut node) = (Rng::with_seed(seed), LoneNode::new(100_000));
+    let mut rng = Rng::with_seed(seed);
+    let mut node = LoneNode::new(100_000);
     let epoch = apply_now(&mut node, open("gw-1"));
     let from = Some((epoch, None));
     let from_the_beginning = FeedRequest {
@@ -209,7 +212,8 @@ async fn compare(seed: u64) -> usize {
     };
     let mut steady = TestReader::open(&node, from_the_beginning.clone());
     let mut cut = TestReader::open(&node, from_the_beginning);
-    let (mut connected, mut serial) = (BTreeMap::<u64, u64>::new(), 0);
+    let mut connected = BTreeMap::<u64, u64>::new();
+    let mut serial = 0;
     for step in 0..400 {
         let user = rng.u64(0..12);
         let op = match connected.remove(&user) {

@@ -71,6 +71,7 @@ impl SentAccess {
                 Arc::clone(directory.message_rules()),
             )
         };
+
         if self.version >= REVOKES {
             self.send_revocations(revoked, to).await?;
         }
@@ -83,6 +84,7 @@ impl SentAccess {
         if self.version >= APPS {
             self.send_apps(apps, to).await?;
         }
+
         self.has_begun = true;
         Ok(())
     }
@@ -95,6 +97,7 @@ impl SentAccess {
         let changes = revoked.changes_since(&self.revoked);
         let changes = changes
             .map(|(user, revocation)| (Arc::clone(user), revocation.unwrap_or(NO_REVOCATION)));
+
         let message = |anew, _, users| WatchMessage::Revocations(Revocations { anew, users });
         send_chunks(
             changes.collect(),
@@ -118,6 +121,7 @@ impl SentAccess {
             })
         };
         let changes = keys.changes_since(&self.keys).filter_map(change).collect();
+
         let message = |anew, more, changes| {
             WatchMessage::Keys(KeyChanges {
                 anew,
@@ -142,6 +146,7 @@ impl SentAccess {
                 changes,
             })
         };
+
         send_chunks(
             rules.changes_since(&self.rules),
             RULES_CHUNK,
@@ -167,6 +172,7 @@ impl SentAccess {
             .as_ref()
             .map(|apps| apps.changes_since(&former))
             .unwrap_or_default();
+
         let revision = revision.unwrap_or(0);
         let message = |anew, more, changes| {
             WatchMessage::Apps(AppChanges {

@@ -31,6 +31,7 @@ pub(crate) fn answer(
             *who = Who::User(user);
         }
     }
+
     let Ok(users) = find(state, &whom) else {
         return (WatchAnswer::TooMany, None);
     };
@@ -38,20 +39,23 @@ pub(crate) fn answer(
     if let Some(interest) = keep {
         interest.keep(names());
     }
+
     let mut all = names().flat_map(|user| {
         let latest_first = departed.of_user(user).into_iter().rev();
-        latest_first.map(|of| EndedConnection {
-            id: of.id,
+        latest_first.map(|former| EndedConnection {
+            id: former.id,
             user: Arc::clone(user),
-            gateway: of.gateway,
+            gateway: former.gateway,
         })
     });
     let former = all.by_ref().take(FORMER_MAX.get()).collect();
-    let gap = all
-        .next()
-        .map(|_| users.revision)
-        .or_else(|| departed.gap());
+    let gap = if all.next().is_some() {
+        Some(users.revision)
+    } else {
+        departed.gap()
+    };
     drop(all);
+
     (WatchAnswer::Found { users, former }, gap)
 }
 
@@ -66,20 +70,21 @@ pub(crate) fn topics(
     if let Some(interest) = keep {
         interest.keep(names);
     }
+
     let mut just_left: Vec<_> = names
         .iter()
         .filter(|topic| reachability.was_just_left(topic))
         .cloned()
         .collect();
-    let (mut found, mut parts) = (
-        names
-            .iter()
-            .flat_map(|topic| state.topic_and_members(topic))
-            .peekable(),
-        Vec::new(),
-    );
+    let mut found = names
+        .iter()
+        .flat_map(|topic| state.topic_and_members(topic))
+        .peekable();
+    let mut parts = Vec::new();
+
     loop {
-        let (topics, just_left) = (snapshot::topics(&mut found), std::mem::take(&mut just_left));
+        let topics = snapshot::topics(&mut found);
+        let just_left = std::mem::take(&mut just_left);
         let more = found.peek().is_some();
         parts.push(WatchAnswer::FoundTopics {
             revision: state.revision(),

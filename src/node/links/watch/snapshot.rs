@@ -25,6 +25,7 @@ pub(crate) fn sessions(frozen: &Directory, urls: &UrlCipher) -> WatchFrame {
         .drains()
         .map(|(gateway, mark)| (Arc::clone(gateway), mark.clone()))
         .collect();
+
     WatchFrame::SnapshotChunk {
         sessions,
         drains,
@@ -43,7 +44,9 @@ pub(crate) fn attachments(frozen: &Directory) -> Option<WatchFrame> {
 
 /// Next topics that fit into a frame; none if none are left.
 pub(crate) fn topics(from: &mut impl Iterator<Item = Topic>) -> TopicList {
-    let (mut topics, mut bytes) = (Vec::new(), 0);
+    let mut topics = Vec::new();
+    let mut bytes = 0;
+
     while topics.len() < CHUNK
         && bytes <= CHUNK_TEXT_BYTES
         && let Some(Topic { topic, sessions }) = from.next()
@@ -89,14 +92,13 @@ pub(crate) fn chunk(
 ) -> Option<(ConnectionId, WatchFrame)> {
     let (connections, _) = connections(frozen, after, CHUNK);
     let last = connections.last()?.0;
-    Some((
-        last,
-        WatchFrame::SnapshotChunk {
-            sessions: Vec::new(),
-            drains: Vec::new(),
-            connections,
-        },
-    ))
+
+    let frame = WatchFrame::SnapshotChunk {
+        sessions: Vec::new(),
+        drains: Vec::new(),
+        connections,
+    };
+    Some((last, frame))
 }
 
 /// Page of the connections after `after`. `limit` can make it shorter.
@@ -115,18 +117,16 @@ fn connections(
     after: Option<ConnectionId>,
     limit: usize,
 ) -> (Vec<(ConnectionId, Arc<Connection>)>, bool) {
-    let (mut connections, mut bytes) = (Vec::new(), 0);
+    let mut connections = Vec::new();
+    let mut bytes = 0;
+
     for live in frozen.scan(after) {
         if connections.len() == limit || bytes > CHUNK_TEXT_BYTES {
             return (connections, true);
         }
-        bytes += live
-            .connection
-            .meta
-            .iter()
-            .chain(&live.connection.remote)
-            .map(|text| text.len())
-            .sum::<usize>();
+
+        let texts = live.connection.meta.iter().chain(&live.connection.remote);
+        bytes += texts.map(|text| text.len()).sum::<usize>();
         connections.push((live.id, live.connection));
     }
     (connections, false)

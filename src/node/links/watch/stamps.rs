@@ -27,40 +27,52 @@ impl PendingStamps {
     pub(super) fn add(&mut self, stamp: u64, is_urgent: bool) {
         let is_urgent = is_urgent || self.next.is_some_and(|next| next.is_urgent);
         self.next = Some(PendingStamp { stamp, is_urgent });
-        self.read
-            .take_if(|(reading, _)| is_urgent && !reading.is_urgent);
+
+        // An urgent stamp does not wait behind the periodic read of this node.
+        if let Some((reading, _)) = &self.read
+            && is_urgent
+            && !reading.is_urgent
+        {
+            self.read = None;
+        }
     }
 
     /// Waits for a stamp whose read is confirmed and applied. Cancel-safe.
-    pub(super) async fn confirmed(&mut self, of: &Watches) -> u64 {
+    pub(super) async fn confirmed(&mut self, watches: &Watches) -> u64 {
         loop {
-            if self.read.is_none() {
-                self.read = self
-                    .next
-                    .take()
-                    .map(|next| (next, read(of, next.is_urgent)));
+            if self.read.is_none()
+                && let Some(next) = self.next.take()
+            {
+                self.read = Some((next, read(watches, next.is_urgent)));
             }
             let Some((reading, read)) = &mut self.read else {
                 return std::future::pending().await;
             };
-            let (stamp, is_confirmed) = (reading.stamp, read.await);
+
+            let stamp = reading.stamp;
+            let is_confirmed = read.await;
             self.read = None;
             if is_confirmed {
                 return stamp;
             }
+
             self.add(self.next.map_or(stamp, |next| next.stamp), true);
         }
     }
 }
 
 /// Begins a read now, or waits for the next one of this node.
-fn read(of: &Watches, is_urgent: bool) -> BoxFuture<'static, bool> {
-    let (raft, confirmed, began) = (of.raft.clone(), Arc::clone(&of.confirmed), Instant::now());
+fn read(watches: &Watches, is_urgent: bool) -> BoxFuture<'static, bool> {
+    let raft = watches.raft.clone();
+    let confirmed = Arc::clone(&watches.confirmed);
+    let began = Instant::now();
+
     Box::pin(async move {
         if !is_urgent {
             confirmed.after(began).await;
             return true;
         }
+
         let is_confirmed = raft.read_index().await.is_ok();
         if is_confirmed {
             confirmed.note(began);

@@ -75,6 +75,7 @@ impl WatchWriter {
         if self.gathered.is_empty() {
             return Ok(());
         }
+
         let mut bytes = std::mem::take(&mut self.gathered);
         let written = Deadline::after(WRITE_STALL)
             .limit(framed::write_out(&mut self.to, &mut bytes))

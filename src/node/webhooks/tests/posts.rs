@@ -1,4 +1,4 @@
-//! Couriers of a node without a log, and a receiver behind a real socket.
+//! Senders of a node without a log, and a receiver behind a real socket.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::LoneNode;
 use crate::webhook_secrets::WebhookSecrets;
-use crate::webhooks::route::{CourierContext, ProposeFn};
+use crate::webhooks::route::{ProposeFn, SenderContext};
 use switchboard_test_support::patience;
 
 const SECRET: &str = "a secret";
@@ -49,17 +49,14 @@ struct Receiver {
 
 impl Receiver {
     async fn start(judge: Judge) -> Self {
-        let (requests, judge) = (
-            Arc::<Mutex<Vec<Request>>>::default(),
-            Arc::new(Mutex::new(judge)),
-        );
-        let (arrived, judged) = (Arc::clone(&requests), Arc::clone(&judge));
+        let requests = Arc::<Mutex<Vec<Request>>>::default();
+        let judge = Arc::new(Mutex::new(judge));
+        let arrived = Arc::clone(&requests);
+        let judged = Arc::clone(&judge);
         let take = async move |headers: HeaderMap, body: Bytes| {
             let header = |name: &str| headers[name].to_str().unwrap().to_owned();
-            let (id, at) = (
-                header("webhook-id"),
-                header("webhook-timestamp").parse().unwrap(),
-            );
+            let id = header("webhook-id");
+            let at = header("webhook-timestamp").parse().unwrap();
             let signed = Signer::new(SECRET).unwrap().sign(&id, at, &body);
             assert_eq!(headers["webhook-signature"], signed["webhook-signature"]);
             assert!(
@@ -120,7 +117,7 @@ fn text<'a>(event: &'a Value, name: &str) -> &'a str {
 struct WebhookNode {
     node: Arc<Mutex<LoneNode>>,
     id: Revision,
-    couriers: JoinSet<()>,
+    senders: JoinSet<()>,
     dead_after: Duration,
 }
 
@@ -134,7 +131,7 @@ impl WebhookNode {
         let mut delivering = Self {
             node: Arc::new(Mutex::new(node)),
             id: 0,
-            couriers: JoinSet::new(),
+            senders: JoinSet::new(),
             dead_after,
         };
         delivering.id = delivering.webhook(url, 1, types);
@@ -158,16 +155,16 @@ impl WebhookNode {
         id
     }
 
-    /// Starts new couriers from the recorded progress, as the next leader does.
+    /// Starts new senders from the recorded progress, as the next leader does.
     fn lead(&mut self) {
-        self.couriers.abort_all();
+        self.senders.abort_all();
         let node = Arc::clone(&self.node);
         let record: ProposeFn = Arc::new(move |command| {
             let outcome = apply(&node, command);
             async move { outcome == Outcome::WebhookReported(true) }.boxed()
         });
         let ms = Duration::from_millis;
-        let shared = CourierContext {
+        let shared = SenderContext {
             feeds: self.node.lock().unwrap().feeds(),
             http: Client::new(),
             secrets: WebhookSecrets::default(),
@@ -181,8 +178,8 @@ impl WebhookNode {
             process: "test".into(),
         };
         for (id, registered) in self.node.lock().unwrap().directory.webhooks() {
-            self.couriers
-                .spawn(shared.courier(id, registered, Duration::ZERO).run());
+            self.senders
+                .spawn(shared.sender(id, registered, Duration::ZERO).run());
         }
     }
 
@@ -390,7 +387,8 @@ async fn what_is_refused_for_too_long_can_be_looked_at() {
         }
     })
     .await;
-    let (began, dead_after) = (Instant::now(), Duration::from_millis(500));
+    let began = Instant::now();
+    let dead_after = Duration::from_millis(500);
     let delivering = WebhookNode::giving_up_after(
         dead_after,
         LoneNode::new(1000),
@@ -432,8 +430,8 @@ async fn what_is_refused_for_too_long_can_be_looked_at() {
 async fn who_was_away_for_too_long_is_told_that_changes_are_gone() {
     let receiver = Receiver::start(|_| StatusCode::OK).await;
     let mut delivering = WebhookNode::start(LoneNode::new(20), &receiver.url, &["user.online"]);
-    delivering.couriers.abort_all();
-    while delivering.couriers.join_next().await.is_some() {}
+    delivering.senders.abort_all();
+    while delivering.senders.join_next().await.is_some() {}
     let Outcome::Opened(Ok(epoch)) = apply(&delivering.node, open("gw-1")) else {
         panic!("not opened")
     };
