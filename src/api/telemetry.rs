@@ -70,16 +70,21 @@ pub enum LogFormat {
 }
 
 /// Packages of the modules that a log filter can name, such as `switchboard::api`.
-const PACKAGES: [(&str, &str); 12] = [
+const PACKAGES: [(&str, &str); 17] = [
     ("api", "api"),
     ("bridge", "bridge"),
+    ("cli", "program::cli"),
     ("client", "client"),
+    ("command_line", "program::command_line"),
+    ("config", "program::config"),
     ("directory", "directory"),
     ("gateway", "gateway"),
     ("net", "runtime::net"),
     ("node", "node"),
     ("peer", "client::peer"),
     ("push", "push"),
+    ("roles", "program::roles"),
+    ("shutdown", "program::shutdown"),
     ("signature", "api::signature"),
     ("tokens", "gateway::tokens"),
     ("view", "push::view"),
@@ -318,8 +323,8 @@ mod tests {
 
     #[test]
     fn log_filters_name_modules_whatever_package_they_are_in() {
-        let filter = "switchboard::api=debug,switchboard::net::http=trace,switchboard::roles=info,switchboard=warn,info";
-        let meant = "switchboard_api=debug,switchboard_runtime::net::http=trace,switchboard::roles=info,switchboard=warn,info";
+        let filter = "switchboard::api=debug,switchboard::net::http=trace,switchboard::roles=info,switchboard::trace=debug,switchboard=warn,info";
+        let meant = "switchboard_api=debug,switchboard_runtime::net::http=trace,switchboard_program::roles=info,switchboard::trace=debug,switchboard=warn,info";
         assert_eq!(by_package(filter), meant);
     }
 

@@ -292,6 +292,6 @@ async fn in_folder<T: Send + 'static>(
     work: impl FnOnce(Folder) -> io::Result<T> + Send + 'static,
 ) -> Result<T, BackupError> {
     let folder = folder.clone();
-    let result = threads::apart(move || work(folder)).await?;
+    let result = threads::run_blocking(move || work(folder)).await?;
     result.map_err(BackupError::Folder)
 }

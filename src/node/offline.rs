@@ -13,7 +13,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
 use switchboard_push::message_backup::MAGIC;
-use switchboard_raft::{self as raft, About, Backup, MemberRole, Survey, UpTo};
+use switchboard_raft::{self as raft, Backup, BackupInfo, MemberRole, Survey, UpTo};
 use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 
@@ -210,7 +210,7 @@ pub fn verify(backup: &mut dyn Read) -> io::Result<(Revision, String)> {
 }
 
 /// Reads the description of a backup, and its state unless that is damaged.
-fn load(backup: &mut dyn Read) -> Result<(About, io::Result<Directory>), FilesError> {
+fn load(backup: &mut dyn Read) -> Result<(BackupInfo, io::Result<Directory>), FilesError> {
     let mut start = Vec::new();
     (&mut *backup)
         .take(MAGIC.len() as u64)

@@ -266,7 +266,7 @@ impl RandomLog {
         let epoch = epochs[self.rng.usize(0..epochs.len())];
         match self.rng.u8(0..34) {
             // Memberships need this format.
-            32 if state.form() < 8 => Command::AdoptForm8,
+            32 if state.format() < 8 => Command::AdoptForm8,
             33 => {
                 let ended = state
                     .members()

@@ -15,7 +15,7 @@ async fn every_listener_queues_as_many_connections_as_the_system_allows() {
         .trim()
         .parse()
         .unwrap();
-    let files = switchboard_runtime::net::open_as_many_as_allowed();
+    let files = switchboard_runtime::net::raise_open_files_limit();
     let cluster = Cluster::start(1, 1).await;
     let (node, gateway) = (cluster.node(1), cluster.gateway("gw-1"));
     node.freeze();

@@ -29,7 +29,7 @@ fn limited(files: usize) -> Vec<String> {
 /// Cluster whose processes have started with [`FILES`].
 async fn start() -> Cluster {
     // The test has the other end of each socket.
-    switchboard::net::open_as_many_as_allowed();
+    switchboard::net::raise_open_files_limit();
 
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;

@@ -72,7 +72,7 @@ impl Model {
         self.revision = revision;
         let mut expected = Expected::default();
         let mut was_open = false;
-        self.form_4 |= entry.state_form() >= 4;
+        self.form_4 |= entry.state_format() >= 4;
         for command in &entry.commands {
             let events = &mut expected.events;
             let outcome = match command {

@@ -259,7 +259,9 @@ impl Run {
     /// Compares the whole readable state.
     fn compare_all(&mut self) {
         let (directory, model) = (&self.directory, &self.model);
-        USERS.iter().for_each(|user| self.compare_user(user));
+        for user in USERS.iter() {
+            self.compare_user(user);
+        }
         let all: Vec<ConnectionId> = model.connections().into_keys().collect();
         assert_eq!(
             directory.scan(None).map(|live| live.id).collect::<Vec<_>>(),

@@ -214,7 +214,7 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
     ("metric_table", &[]),
     ("gauge_sets", &["metric_table"]),
     ("app_metrics", &["gauge_sets", "metric_table"]),
-    ("courier", &[]),
+    ("webhook_sender", &[]),
     ("nodes", &[]),
     ("policy", &[]),
     ("process_metrics", &[]),
@@ -249,7 +249,7 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
     ("marks", &["error"]),
     (
         "pusher",
-        &["app_metrics", "backend", "courier", "telemetry"],
+        &["app_metrics", "backend", "webhook_sender", "telemetry"],
     ),
     ("testing", &["backend"]),
     (
@@ -296,7 +296,7 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
             "audit",
             "backend",
             "context",
-            "courier",
+            "webhook_sender",
             "error",
             "extract",
             "limits",
@@ -334,7 +334,7 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
         &["compat", "limits", "policy", "route", "routes", "rule"],
     ),
     (
-        "stream",
+        "session_stream",
         &[
             "answer",
             "context",
@@ -351,7 +351,14 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
     (
         "catalog",
         &[
-            "answer", "compat", "context", "openapi", "route", "routes", "rule", "stream",
+            "answer",
+            "compat",
+            "context",
+            "openapi",
+            "route",
+            "routes",
+            "rule",
+            "session_stream",
         ],
     ),
     (

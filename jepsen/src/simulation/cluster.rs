@@ -389,7 +389,7 @@ impl Cluster {
                 .await
                 .map_err(|error| format!("it could not start: {error}"))?;
             *slot.lock().expect("nothing panics while it holds a probe") = Some(node.probe.clone());
-            node.wait().await
+            node.wait().await.map_err(|fatal| fatal.to_string())
         });
     }
 

@@ -163,7 +163,7 @@ async fn restore(
     request: Request,
 ) -> Result<Response, Error> {
     let backup = body::raw(request, RESTORE_BYTES_MAX, &api.limits).await?;
-    let frames = threads::apart(move || frames_of(&backup))
+    let frames = threads::run_blocking(move || frames_of(&backup))
         .await
         .expect("decoding does not panic");
     let frames = frames.map_err(|error| Error::bad_request(format!("body: {error}")))?;

@@ -89,7 +89,7 @@ pub(super) async fn run(
         }
     }
     // Leaving the group waits for an answer.
-    let _ = threads::apart(move || {
+    let _ = threads::run_blocking(move || {
         consumer.context().count_gaps(&*consumer);
         // Without a new position there is nothing to commit, which is reported as an error.
         let _ = consumer.commit_consumer_state(CommitMode::Sync);
@@ -206,7 +206,7 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
             health.fails(&problems.join(", "));
         }
         let asking = Arc::clone(consumer);
-        let _ = threads::apart(move || asking.context().count_gaps(&*asking)).await;
+        let _ = threads::run_blocking(move || asking.context().count_gaps(&*asking)).await;
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }

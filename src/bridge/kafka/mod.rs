@@ -208,7 +208,7 @@ pub(crate) async fn run(
 async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, KafkaError> + Send + 'static,
 ) -> Result<T, String> {
-    threads::apart(work)
+    threads::run_blocking(work)
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| error.to_string())

@@ -182,7 +182,11 @@ impl Admission {
     /// for each client address.
     fn address_full(&self, headers: &HeaderMap, address: IpAddr) -> Refusal {
         let mut why = String::from("this address has reached its connection limit");
-        if let Some(unheard) = self.settings.proxies.unheard(address, headers) {
+        if let Some(unheard) = self
+            .settings
+            .proxies
+            .ignored_header_reason(address, headers)
+        {
             if self.shared_address.is_due() {
                 let limit = self.settings.clients.per_address_max;
                 tracing::warn!(

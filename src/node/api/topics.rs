@@ -44,7 +44,7 @@ impl Topics {
 
         let frozen = self.state.frozen();
         // The copy is dropped on that thread as well, which takes milliseconds.
-        let listed = threads::apart(move || top_topics(&frozen, &request)).await;
+        let listed = threads::run_blocking(move || top_topics(&frozen, &request)).await;
         listed.map_err(|error| {
             StateError::Unavailable(format!("the topics could not be listed: {error}"))
         })

@@ -90,7 +90,7 @@ impl RetainedSessionEnd {
         let listed = self.listed.get_or_try_init(async || {
             let frozen = self.frozen();
             let epoch = self.epoch;
-            threads::apart(move || {
+            threads::run_blocking(move || {
                 Arc::new(
                     frozen.map_or_else(ClosedConnections::empty, |frozen| list(&frozen, epoch)),
                 )

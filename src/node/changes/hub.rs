@@ -401,7 +401,7 @@ impl WatchHub {
         if dropped.is_empty() {
             Ok(())
         } else {
-            threads::apart(move || drop(dropped)).await
+            threads::run_blocking(move || drop(dropped)).await
         }
     }
 

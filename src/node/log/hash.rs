@@ -81,7 +81,7 @@ impl StateHasher {
         }
 
         // The copy is dropped on that thread as well, which takes milliseconds.
-        let hash = threads::apart(move || hash_of(&frozen, check)).await;
+        let hash = threads::run_blocking(move || hash_of(&frozen, check)).await;
         let hash = hash.map_err(|error| {
             StateError::Unavailable(format!("the state could not be hashed: {error}"))
         })?;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use switchboard_api::courier::{ANSWER_BYTES_MAX, REPORT_EVERY, RetryPolicy};
+use switchboard_api::webhook_sender::{ANSWER_BYTES_MAX, REPORT_EVERY, RetryPolicy};
 use switchboard_directory::{Command, Outcome, Registered, Revision};
 use switchboard_runtime::net::http::Client;
 use tokio::task::{AbortHandle, JoinSet};

@@ -12,8 +12,10 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use serde_json::json;
-use switchboard_api::courier::{Courier, CourierNews, PostError, REPORT_EVERY, Route, SourceItem};
 use switchboard_api::pusher::webhooks::{AppReceiver, WebhookPoster, event_json, receiver_key};
+use switchboard_api::webhook_sender::{
+    PostError, REPORT_EVERY, Route, SenderEvent, SourceItem, WebhookSender,
+};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
     App, AppCommand, AppOutboxes, AppWebhook, Command, DeadLetter, FORMAT_8, FeedPlace, Outcome,
@@ -163,7 +165,7 @@ impl AppWebhooks {
 
         let receiver = AppReceiver::new(&self.poster, app, webhook);
         let app = Arc::clone(&receiver.app);
-        let sender = Courier::new(
+        let sender = WebhookSender::new(
             receiver.policy(self.dead_after),
             REPORT_EVERY,
             recorded,
@@ -307,7 +309,7 @@ impl Route for OutboxRoute {
         recorded.boxed()
     }
 
-    fn note(&mut self, news: CourierNews<'_>) {
+    fn note(&mut self, news: SenderEvent<'_>) {
         self.receiver.note(
             news,
             "GET /v1/apps/{id}/webhooks shows the events that the receiver refused for too long",

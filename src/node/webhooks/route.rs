@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use switchboard_api::courier::{Courier, CourierNews, PostError, RetryPolicy, Route, SourceItem};
+use switchboard_api::webhook_sender::{
+    PostError, RetryPolicy, Route, SenderEvent, SourceItem, WebhookSender,
+};
 use switchboard_directory::{Command, DeadLetter, FeedPlace, Registered, Revision, WebhookReport};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::Client;
@@ -52,8 +54,8 @@ impl SenderContext {
         id: Revision,
         registered: &Registered,
         grace: Duration,
-    ) -> Courier<ChangeRoute> {
-        Courier::new(
+    ) -> WebhookSender<ChangeRoute> {
+        WebhookSender::new(
             self.retry_policy,
             self.report_every,
             registered.report.clone(),
@@ -120,16 +122,16 @@ impl Route for ChangeRoute {
         })
     }
 
-    fn note(&mut self, news: CourierNews<'_>) {
+    fn note(&mut self, news: SenderEvent<'_>) {
         let webhook = self.post.id();
         match news {
-            CourierNews::Waiting(events) => self.metrics.set_waiting(events),
-            CourierNews::Taken(events) => self.metrics.taken(events),
-            CourierNews::Refused(_, error) => {
+            SenderEvent::Waiting(events) => self.metrics.set_waiting(events),
+            SenderEvent::Taken(events) => self.metrics.taken(events),
+            SenderEvent::Refused(_, error) => {
                 tracing::debug!(webhook, %error, "a webhook did not take a request");
                 self.metrics.refused();
             }
-            CourierNews::Dead(given_up, report) => {
+            SenderEvent::Dead(given_up, report) => {
                 self.metrics.dead(given_up);
                 if self.losses.is_due() {
                     tracing::warn!(
@@ -140,7 +142,7 @@ impl Route for ChangeRoute {
                     );
                 }
             }
-            CourierNews::Gone => tracing::warn!(
+            SenderEvent::Gone => tracing::warn!(
                 webhook,
                 "the receiver of a webhook answered 410 Gone: nothing more is sent; remove the webhook, or register it again"
             ),

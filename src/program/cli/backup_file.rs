@@ -183,7 +183,9 @@ impl<'a> Destination<'a> {
                     failure,
                     ..
                 },
-            ) = threads::apart(copy).await.expect("a copy does not panic");
+            ) = threads::run_blocking(copy)
+                .await
+                .expect("a copy does not panic");
 
             // Ends the line of the progress display.
             if shown > 0 {

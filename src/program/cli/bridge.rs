@@ -197,7 +197,7 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     };
 
     // Each push that waits for its client has a connection to the API.
-    net::open_as_many_as_allowed();
+    net::raise_open_files_limit();
 
     let targets = ApiClient::new(&common.api)?.targets()?;
     let bridge = Bridge::new(targets, common.rules(), common.changes.request());

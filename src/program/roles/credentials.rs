@@ -105,7 +105,7 @@ impl Credentials {
                 .limit(signal.notified())
                 .await;
             let this = self.clone();
-            let fresh = threads::apart(move || this.reload())
+            let fresh = threads::run_blocking(move || this.reload())
                 .await
                 .unwrap_or_else(|error| vec![error.to_string()]);
 

@@ -4,7 +4,7 @@
 use switchboard_api::ApiLimits;
 use switchboard_gateway as gateway;
 use switchboard_node as node;
-use switchboard_runtime::net::{file_shortage, open_as_many_as_allowed};
+use switchboard_runtime::net::{file_shortage, raise_open_files_limit};
 
 /// Open files for the node of `standalone`, unless it serves more watches than by default. Only the
 /// gateway connects to the node.
@@ -23,13 +23,13 @@ fn sentence(files: usize, shortages: &[String]) -> Option<String> {
 
 /// Fits the limits of a gateway.
 pub fn fit_gateway(settings: &mut gateway::Settings) -> Option<String> {
-    let files = open_as_many_as_allowed();
+    let files = raise_open_files_limit();
     sentence(files, &settings.fit(files))
 }
 
 /// Fits the limits of a directory node.
 pub fn fit_node(settings: &mut node::Settings) -> Option<String> {
-    let files = open_as_many_as_allowed();
+    let files = raise_open_files_limit();
     sentence(files, &settings.fit(files))
 }
 
@@ -53,7 +53,7 @@ pub fn fit_standalone(
     node: &mut node::Settings,
     gateway: &mut gateway::Settings,
 ) -> Option<String> {
-    let files = open_as_many_as_allowed();
+    let files = raise_open_files_limit();
     let watches = node.api.watches_max;
     let mut of_node = (files / 8).min(INNER_NODE_FILES_MAX);
     if watches > ApiLimits::default().watches_max {

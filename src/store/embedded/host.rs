@@ -17,7 +17,7 @@ use switchboard_peer::Directory;
 use switchboard_peer::links::Routes;
 use switchboard_push::view::View;
 use switchboard_runtime::lock::Lock;
-use switchboard_runtime::threads::apart;
+use switchboard_runtime::threads::run_blocking;
 use switchboard_wire::peer::{Hello, Purpose};
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
 use switchboard_wire::store_link::{Checkpoint, StoreOperation, StoreOutcome};
@@ -220,7 +220,7 @@ impl Host {
 
     pub(super) async fn contents(&self) -> Result<Contents, String> {
         let dir = self.engine.dir().to_owned();
-        let read = apart(move || folder::contents(&dir))
+        let read = run_blocking(move || folder::contents(&dir))
             .await
             .map_err(std::io::Error::other)
             .flatten();

@@ -10,8 +10,10 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
-use switchboard_api::courier::{Courier, CourierNews, PostError, REPORT_EVERY, Route, SourceItem};
 use switchboard_api::pusher::webhooks::{AppReceiver, WebhookPoster, event_json, receiver_key};
+use switchboard_api::webhook_sender::{
+    PostError, REPORT_EVERY, Route, SenderEvent, SourceItem, WebhookSender,
+};
 use switchboard_directory::{App, AppEvent, DeadLetter, FeedPlace, Revision, WebhookReport};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::task_set::TaskSet;
@@ -115,7 +117,7 @@ impl WebhookQueues {
             counts: Arc::clone(&counts),
             read,
         };
-        let delivery = Courier::new(policy, REPORT_EVERY, WebhookReport::default(), route);
+        let delivery = WebhookSender::new(policy, REPORT_EVERY, WebhookReport::default(), route);
 
         let owner = Arc::clone(&app);
         let unneeded = async move {
@@ -198,10 +200,10 @@ impl Route for MemoryRoute {
         std::future::ready(true).boxed()
     }
 
-    fn note(&mut self, news: CourierNews<'_>) {
+    fn note(&mut self, news: SenderEvent<'_>) {
         let completed = match news {
-            CourierNews::Taken(events) => events as u64,
-            CourierNews::Dead(events, _) => events,
+            SenderEvent::Taken(events) => events as u64,
+            SenderEvent::Dead(events, _) => events,
             _ => 0,
         };
         self.counts.open.fetch_sub(completed, Ordering::Relaxed);

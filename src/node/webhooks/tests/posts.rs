@@ -9,9 +9,9 @@ use axum::routing::post;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use serde_json::{Value, json};
-use switchboard_api::courier::RetryPolicy;
 use switchboard_api::signature::Signer;
 use switchboard_api::webhook_is_over;
+use switchboard_api::webhook_sender::RetryPolicy;
 use switchboard_directory::{
     Batch, Command, Entry, GatewayAddresses, Op, OpenSession, Outcome, Policy, Reason, Register,
     Registered, Revision, Secret, Webhook,

@@ -102,7 +102,7 @@ impl BenchArgs {
             ));
         }
 
-        let files = net::open_as_many_as_allowed();
+        let files = net::raise_open_files_limit();
         if self.clients as usize + OTHER_FILES > files {
             return refused(format!(
                 "this process may open {files} files, too few for {} clients; raise `ulimit -n`, or lower --clients",

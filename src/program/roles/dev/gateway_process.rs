@@ -42,7 +42,7 @@ pub(super) async fn serve(
 
 async fn settings(args: &DevArgs, spec: ProcessSpec) -> Result<Settings, CommandError> {
     let mut settings = args.gateways().await?;
-    settings.fit(net::open_as_many_as_allowed());
+    settings.fit(net::raise_open_files_limit());
 
     if let Some(dir) = spec.credentials {
         let credentials = DevCredentials::in_dir(dir)?;

@@ -107,6 +107,6 @@ fn settings(args: &DevArgs, spec: ProcessSpec, own: NodeSpec) -> Result<Settings
         settings.first_key = Some(credentials.first_key());
     }
 
-    settings.fit(net::open_as_many_as_allowed());
+    settings.fit(net::raise_open_files_limit());
     Ok(settings)
 }
