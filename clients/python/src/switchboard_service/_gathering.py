@@ -17,6 +17,7 @@ from typing import Generic, Literal, TypeVar
 from ._encoding import Json, encode
 from ._errors import SwitchboardError, error_of, is_transient
 from ._reading import read_json
+from ._send_queue import SendQueue
 
 HOLD = 0.005
 """Time for which a request can hold later calls back, in seconds."""
@@ -57,6 +58,10 @@ class Item:
     group: Hashable
     """Equal for pushes that wait for the same things."""
 
+    @property
+    def size(self) -> int:
+        return len(self.text)
+
 
 def item_of(receiver: Receiver, fields: Json, body: bytes, query: str, key: bytes) -> Item | None:
     """Item for a push, unless the push needs a request of its own."""
@@ -88,7 +93,7 @@ class Batch(Generic[Event]):
     """End of the wait for further calls."""
     changed: Event
     """Next arrival of results, or the end. Each change has a new event."""
-    items: list[Item] = field(default_factory=list)
+    items: SendQueue[Item] = field(default_factory=SendQueue)
     """Items whose calls have not left, in the order of the calls."""
     started_at: float = math.inf
     sent: list[Item] = field(default_factory=list)
@@ -166,7 +171,7 @@ class Gatherer(Generic[Event]):
                 self._open[lane] = Batch(url, item.query, lane, time.monotonic() + within, self._event(), self._event())
             batch = self._open[lane]
             batch.items.append(item)
-            if len(batch.items) >= self._items_max(url):
+            if not batch.items.has_room(waiting_max=self._items_max(url)):
                 self._close(batch)
         try:
             yield batch, is_first
@@ -190,7 +195,8 @@ class Gatherer(Generic[Event]):
         """Returns the body of the request, or `None` for a lone call."""
         with self._lock:
             self._close(batch)
-            batch.started_at, batch.sent = time.monotonic(), batch.items.copy()
+            batch.started_at = time.monotonic()
+            batch.sent = batch.items.take_batch()
             if batch.sent:
                 self._started.setdefault(batch.lane, []).append(batch)
             if len(batch.sent) < 2:
@@ -248,7 +254,7 @@ class Gatherer(Generic[Event]):
 
     def _leave(self, batch: Batch[Event], item: Item) -> None:
         with self._lock:
-            batch.items.remove(item)
+            batch.items.discard(item)
             if batch.items:
                 return
             self._close(batch)

@@ -18,7 +18,7 @@ from ._errors import SwitchboardError
 from ._failover import Endpoint
 from ._http_link import end_session
 from ._legacy import with_kind
-from ._push_queue import PushQueue
+from ._stream_pushes import StreamPushes
 from ._session import RETRY, Session
 from ._stream import Listener, Response, Stream
 from ._transport import AsyncTransport
@@ -56,7 +56,7 @@ HINTS = {
 
 class StreamLink:
     def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
-        self.pushes = PushQueue(session.trouble, session.encoder)
+        self.pushes = StreamPushes(session.trouble, session.encoder)
         self._session, self._deliveries, self._transport, self._identity = session, deliveries, transport, identity
         self._current: Stream | None = None
         self._streams: dict[Stream, None] = {}

@@ -1,11 +1,10 @@
-"""Ordered, bounded queue of the outgoing messages of a process. A subclass transmits them."""
+"""Outgoing messages of a process: their batches, receipts and losses. A subclass transmits them."""
 
 import asyncio
 import contextlib
 import contextvars
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
@@ -13,6 +12,7 @@ from typing import TypeVar
 
 from .._encoding import Json
 from .._errors import SwitchboardError
+from .._send_queue import SendQueue
 from .._waiting import pause, running_loop
 from .envelopes import MESSAGE_BYTES_MAX, notice_of, records_of
 from .losses import Losses
@@ -97,8 +97,7 @@ class Outbox:
         self._losses = Losses(settings.on_error)
         self._context = contextvars.Context()
         self._lock = threading.RLock()
-        self._waiting: deque[Parcel] = deque()
-        self._size = self._open = self._open_size = 0
+        self._queue = SendQueue[Parcel]()
         self._joining: dict[str, dict[_Ticket, tuple[str, ...]]] = {}
         """Open requests that make their receivers join a topic, each with its own topics."""
         self._untold: set[str] = set()
@@ -129,7 +128,7 @@ class Outbox:
 
     def congestion(self) -> Future[None] | None:
         """Wait that keeps a fast sender from filling the outbox, unless the cluster is silent."""
-        if self._size < CONGESTED_BYTES or time.monotonic() - self._progress > STALL:
+        if self._queue.size < CONGESTED_BYTES or time.monotonic() - self._progress > STALL:
             return None
         with self._lock:
             if self._relief is None and not self._is_closed:
@@ -157,28 +156,19 @@ class Outbox:
         return True
 
     def _take(self) -> list[Parcel]:
-        parcels = []
         with self._lock:
-            while self._waiting and self._open < OPEN_MAX and self._open_size < OPEN_BYTES:
-                if not self._may_send(self._waiting[0]):
-                    break
-                parcels.append(self._waiting.popleft())
-                self._open += 1
-                self._open_size += parcels[-1].size
-        return parcels
+            return self._queue.take_batch(OPEN_MAX, OPEN_BYTES, self._may_send)
 
     def _fields(self, parcel: Parcel) -> Json:
         settings = self.settings
         return {"sessions_of": parcel.topics, "fallback": settings.base, "event": settings.event, **parcel.terms}
 
     def _settle(self, parcel: Parcel, response: Json | SwitchboardError) -> None:
-        self._open -= 1
-        self._open_size -= parcel.size
         self._progress = time.monotonic()
         self._finish(parcel, response)
         if self._untold and isinstance(response, dict):
             self._tell_receivers()
-        if self._waiting:
+        if self._queue.waiting:
             self._feed_soon()
 
     def _owe(self, topics: Iterable[str]) -> None:
@@ -199,16 +189,14 @@ class Outbox:
 
     def _drop_waiting(self, queued_before: float, cause: SwitchboardError) -> None:
         with self._lock:
-            parcels = []
-            while self._waiting and self._waiting[0].queued <= queued_before:
-                parcels.append(self._waiting.popleft())
+            parcels = self._queue.take_batch(may_take=lambda parcel: parcel.queued <= queued_before)
         for parcel in parcels:
             self._finish(parcel, cause)
 
     async def _flush(self) -> None:
         """Refuses further messages, and waits for the earlier ones as long as responses come."""
         self._is_closed = True
-        while self._size:
+        while self._queue.size:
             self._settled.clear()
             await pause(FLUSH, unless=self._settled)
             if not self._settled.is_set():
@@ -246,8 +234,8 @@ class Outbox:
     def _refusal(self, size: int) -> SwitchboardError | None:
         if size > BYTES_MAX:
             return SwitchboardError("too_large", f"a message has {size} bytes; at most {BYTES_MAX}")
-        if self._size + size > BYTES_MAX:
-            return SwitchboardError("unavailable", f"the outbox is full, with {self._size} bytes")
+        if not self._queue.has_room(size, bytes_max=BYTES_MAX):
+            return SwitchboardError("unavailable", f"the outbox is full, with {self._queue.size} bytes")
         return SwitchboardError("unavailable", "the process has stopped sending") if self._is_closed else None
 
     def _widened(self, topics: tuple[str, ...]) -> tuple[str, ...]:
@@ -258,21 +246,24 @@ class Outbox:
         return tuple(wide) if len(wide) <= TOPICS_MAX else (self.settings.base,)
 
     def _append(self, records: list[bytes], topics: tuple[str, ...], terms: Json, ticket: _Ticket | None) -> None:
-        if not self._size:
+        if not self._queue.size:
             self._progress = time.monotonic()
         for record in records:
-            size, last = len(record) + RECORD_COST, self._waiting[-1] if self._waiting else None
+            size = len(record) + RECORD_COST
+            last = self._queue.last_waiting()
             if not last or last.topics != topics or last.terms is not terms or last.size + size > MESSAGE_BYTES_MAX:
-                self._waiting.append(last := Parcel(topics, terms, time.monotonic()))
+                last = Parcel(topics, terms, time.monotonic())
+                self._queue.append(last)
+
             last.records.append(record)
             last.size += size
-            self._size += size
+            self._queue.count_growth(size)
             if ticket:
                 last.tickets.append(ticket)
 
     def _finish(self, parcel: Parcel, response: Json | SwitchboardError) -> None:
         with self._lock:
-            self._size -= parcel.size
+            self._queue.discard(parcel)
         self._settled.set()
         if (loss := _loss_of(response)) and not _is_probe(parcel.terms):
             self._report(parcel, loss)
@@ -283,7 +274,7 @@ class Outbox:
             ticket.parts -= 1
             if not ticket.parts:
                 self._redeem(ticket)
-        if self._relief and self._size < CONGESTED_BYTES:
+        if self._relief and self._queue.size < CONGESTED_BYTES:
             self._relieve()
 
     def _report(self, parcel: Parcel, loss: SwitchboardError) -> None:

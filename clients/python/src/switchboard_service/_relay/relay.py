@@ -16,7 +16,7 @@ from .._encoding import Json
 from .._errors import SwitchboardError
 from .._failover import PUSH_DEADLINE
 from .._pools import this_process
-from .._push_queue import Entry
+from .._stream_pushes import Entry
 from .._pushes import Offline
 from .._registrations import Registration
 from .._registry import Registry

@@ -1,7 +1,6 @@
 """Pushes of a process on its session stream: in order, bounded, and repeated on the next stream."""
 
 import asyncio
-from collections import OrderedDict
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -11,6 +10,7 @@ from ._failover import PUSH_DEADLINE
 from ._frames import ENVELOPE_BYTES, Limits
 from ._options import RegistryPushOptions
 from ._pushes import BINARY, Push, PushResult, terms
+from ._send_queue import SendQueue
 from ._stream import Response, Stream
 from ._trouble import Trouble
 from ._waiting import in_time
@@ -55,16 +55,14 @@ class Entry:
         return SwitchboardError("too_large", f"too large: {text}", 413)
 
 
-class PushQueue:
+class StreamPushes:
     def __init__(self, trouble: Trouble, encoder: Encoder | None) -> None:
         self._encoder = encoder
         self._trouble, self._overflow = trouble, Trouble()
         self._stream: Stream | None = None
         self._sender: Stream | None = None
         """Stream of all open pushes. A later stream gets none before these have their responses."""
-        self._waiting: OrderedDict[Entry, None] = OrderedDict()
-        self._open: dict[Entry, None] = {}
-        self._waiting_bytes = self._open_bytes = 0
+        self._queue = SendQueue[Entry]()
 
     async def push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
         push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
@@ -100,37 +98,44 @@ class PushQueue:
     def send(self) -> None:
         """Sends as many waiting pushes as the stream takes."""
         stream = self._stream
-        if not stream or stream.end or stream.is_silent or (self._open and self._sender is not stream):
+        if not stream or stream.end or stream.is_silent:
             return
-        while self._waiting and len(self._open) < stream.limits.pushes_max and self._open_bytes < OPEN_BYTES:
-            entry = next(iter(self._waiting))
-            self._dequeue(entry)
-            if not self._refuse_excess(entry, stream.limits):
-                self._sender, self._open[entry] = stream, None
-                self._open_bytes += entry.size
-                entry.sendings += 1
-                stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
-        if not self._waiting:
+        if self._queue.in_flight and self._sender is not stream:
+            return
+
+        while entry := self._queue.take_next(stream.limits.pushes_max, OPEN_BYTES):
+            if self._refuse_excess(entry, stream.limits):
+                self._queue.discard(entry)
+                continue
+
+            self._sender = stream
+            entry.sendings += 1
+            stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
+
+        if not self._queue.waiting:
             self._overflow.recover("the queue of pushes is empty again")
 
     async def flush(self, within: float) -> None:
         """Waits for the responses to all earlier pushes."""
-        if responses := [entry.response for entry in [*self._open, *self._waiting]]:
+        if responses := [entry.response for entry in self._queue.all()]:
             await asyncio.wait(responses, timeout=within)
 
     def close(self) -> None:
-        for entry in [*self._open, *self._waiting]:
+        for entry in self._queue.all():
             self.give_up(entry, "before the registry was closed")
 
     def _admit(self, entry: Entry) -> None:
         if self._refuse_excess(entry, self._stream.limits if self._stream else None):
             return
-        if len(self._waiting) >= WAITING_MAX or self._waiting_bytes + entry.size > WAITING_BYTES_MAX:
-            text = f"the queue of pushes is full, with {len(self._waiting)} pushes of {self._waiting_bytes} bytes"
+
+        queue = self._queue
+        if not queue.has_room(entry.size, waiting_max=WAITING_MAX, waiting_bytes_max=WAITING_BYTES_MAX):
+            text = f"the queue of pushes is full, with {len(queue.waiting)} pushes of {queue.waiting_size} bytes"
             self._overflow.report("full", f"{text}; further ones are unavailable")
             entry.response.set_result(SwitchboardError("unavailable", text))
             return
-        self._enqueue(entry)
+
+        queue.append(entry)
         self.send()
 
     def _refuse_excess(self, entry: Entry, limits: Limits | None) -> bool:
@@ -141,37 +146,29 @@ class PushQueue:
     def _settle(self, stream: Stream, entry: Entry, response: Response) -> None:
         if stream is not self._sender:
             return
+
         if response is None:
-            self._take_back()
+            # The stream has closed, so the next one repeats its open pushes.
+            self._queue.requeue(lambda push: not push.response.done())
+            self._sender = None
         else:
-            del self._open[entry]
-            self._open_bytes -= entry.size
+            self._queue.discard(entry)
             # A repetition after 429 or 503 would arrive behind later pushes.
             if not entry.response.done():
                 entry.response.set_result(response)
-        self.send()
 
-    def _take_back(self) -> None:
-        """Puts the open pushes of a closed stream before all waiting ones."""
-        for entry in reversed(self._open):
-            if not entry.response.done():
-                self._enqueue(entry)
-                self._waiting.move_to_end(entry, last=False)
-        self._sender, self._open, self._open_bytes = None, {}, 0
+        self.send()
 
     def give_up(self, entry: Entry, when: str) -> None:
         """Ends the wait for a push. An open one keeps its place on the stream."""
         if entry.response.done():
             return
-        if entry in self._waiting:
-            self._dequeue(entry)
-        code, what = ("unknown", "no response") if entry.sendings else ("unavailable", "no gateway took the push")
-        entry.response.set_result(SwitchboardError(code, f"{what} {when}"))
 
-    def _enqueue(self, entry: Entry) -> None:
-        self._waiting[entry] = None
-        self._waiting_bytes += entry.size
+        if entry in self._queue.waiting:
+            self._queue.discard(entry)
 
-    def _dequeue(self, entry: Entry) -> None:
-        del self._waiting[entry]
-        self._waiting_bytes -= entry.size
+        if entry.sendings:
+            error = SwitchboardError("unknown", f"no response {when}")
+        else:
+            error = SwitchboardError("unavailable", f"no gateway took the push {when}")
+        entry.response.set_result(error)
