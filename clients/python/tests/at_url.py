@@ -31,7 +31,11 @@ class DeliverUrl(ClusterTest):
         return registry
 
     async def test_topics_and_pushes_work_without_a_stream(self) -> None:
-        registry, one, both, a, b = await self.serve(), Recorder(), Recorder(), unique("a"), unique("b")
+        registry = await self.serve()
+        one = Recorder()
+        both = Recorder()
+        a = unique("a")
+        b = unique("b")
         await self.connect(registry, one, b)
         registration = await self.connect(registry, both, a, b)
         await registry.push_to_topics([a, b], 1, **PATIENT)
@@ -42,7 +46,8 @@ class DeliverUrl(ClusterTest):
         self.assertEqual(both.messages, [{"data": 1, "topic": a}, {"data_b64": "/w=="}])
 
     async def test_only_signed_requests_are_delivered(self) -> None:
-        registry, client = await self.serve(deliver_secret=unique("a-secret-of-some-length")), Recorder()
+        registry = await self.serve(deliver_secret=unique("a-secret-of-some-length"))
+        client = Recorder()
         await self.connect(registry, client)
         self.assertEqual((await registry.push_to_user(client.user, "true", **PATIENT)).outcome, "delivered")
         body, headers = self.requests[-1]
@@ -53,15 +58,19 @@ class DeliverUrl(ClusterTest):
         self.assertEqual(client.data, ["true"])
 
     async def test_a_batch_is_one_request(self) -> None:
-        registry, client = await self.serve(deliver_batches=True), Recorder()
+        registry = await self.serve(deliver_batches=True)
+        client = Recorder()
         await self.connect(registry, client)
         items: list[BatchItem] = [{"user": client.user, "data": n, "timeout": 30} for n in range(100)]
         self.assertEqual({result.outcome for result in await self.service.push_batch(items)}, {"delivered"})
         self.assertEqual((client.data, len(self.requests)), (list(range(100)), 1))
 
     async def test_a_late_registration_leaves_the_place_to_a_newer_socket(self) -> None:
-        relay, abandoned, newer = await self.relay(), Recorder(), Recorder()
-        cut_off, other = await self.serve(apis=relay.url), await self.serve()
+        relay = await self.relay()
+        abandoned = Recorder()
+        newer = Recorder()
+        cut_off = await self.serve(apis=relay.url)
+        other = await self.serve()
         await self.connect(cut_off, Recorder())
 
         relay.hold()
@@ -75,7 +84,9 @@ class DeliverUrl(ClusterTest):
         self.assertEqual((abandoned.closes, newer.closes, await other.may_serve(registration)), ([1013], [], True))
 
     async def test_a_paused_socket_learns_that_it_has_missed_a_broadcast(self) -> None:
-        relay, client, topic = await self.relay(), Recorder(), unique("room")
+        relay = await self.relay()
+        client = Recorder()
+        topic = unique("room")
         registry = await self.serve(apis=relay.url, lease=await self.shortest_lease())
         await self.connect(registry, client, topic, policy="newest_wins")
 
@@ -89,7 +100,8 @@ class DeliverUrl(ClusterTest):
         await eventually(lambda: client.misses)
 
     async def test_a_payload_that_python_cannot_read_fails_no_other_push_of_its_batch(self) -> None:
-        registry, client = await self.serve(deliver_batches=True), Recorder()
+        registry = await self.serve(deliver_batches=True)
+        client = Recorder()
         await self.connect(registry, client)
 
         payloads = [b"1", b"[" * 100_000 + b"]" * 100_000, b'{"a":"}","b":1e999}', b"9" * 5000, b"2"]
@@ -99,7 +111,8 @@ class DeliverUrl(ClusterTest):
 
     async def test_metadata_that_python_cannot_read_spoils_no_lookup_and_no_watch(self) -> None:
         prefix = unique("user")
-        odd, plain = f"{prefix}-odd", f"{prefix}-plain"
+        odd = f"{prefix}-odd"
+        plain = f"{prefix}-plain"
         watch = await self.service.watch(prefix=prefix, types=["connection.opened"])
 
         register = '{"op":"register","serial":%d,"user":"%s","meta":{"a":%s}}'

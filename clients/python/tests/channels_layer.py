@@ -20,7 +20,8 @@ from switchboard_service.channels import SwitchboardChannelLayer
 class Queues(ChannelsTest):
     async def test_a_cancelled_receive_loses_nothing(self) -> None:
         layer = self.layer()
-        channel, taken = await layer.new_channel(), []
+        channel = await layer.new_channel()
+        taken = []
         for number in range(300):
             reader = asyncio.create_task(layer.receive(channel))
             await asyncio.sleep(0)
@@ -33,7 +34,9 @@ class Queues(ChannelsTest):
         self.assertEqual(taken, list(range(300)))
 
     async def test_a_full_channel_refuses_its_own_process_and_reports_others(self) -> None:
-        layer, other, group = self.layer(capacity=2), self.layer(), unique("group")
+        layer = self.layer(capacity=2)
+        other = self.layer()
+        group = unique("group")
         channel = await layer.new_channel()
         await self.add(layer, group, channel)
         await other.send(channel, note(1))
@@ -47,7 +50,9 @@ class Queues(ChannelsTest):
         self.assertEqual(await self.take(layer, channel, 2), [1, 2])
 
     async def test_a_burst_beyond_the_capacity_reaches_a_reader(self) -> None:
-        layer, other, group = self.layer(), self.layer(), unique("group")
+        layer = self.layer()
+        other = self.layer()
+        group = unique("group")
         channel = await layer.new_channel()
         await self.add(layer, group, channel)
         await Socket(other).connect()
@@ -57,7 +62,8 @@ class Queues(ChannelsTest):
         self.assertEqual(await taken, list(range(20_000)))
 
     async def test_a_consumer_learns_where_its_full_channel_has_a_gap(self) -> None:
-        layer, group = self.layer(capacity=1), unique("group")
+        layer = self.layer(capacity=1)
+        group = unique("group")
         slow = await Socket(layer, handles=("switchboard.missed",)).connect(group)
         slow.gate.clear()
         for number in range(1100):
@@ -69,7 +75,8 @@ class Queues(ChannelsTest):
         await eventually(lambda: self.lost("channel_full") == 1100 - len(before))
 
     async def test_unread_messages_and_channels_expire(self) -> None:
-        layer, group = self.layer(expiry=0.05, group_expiry=0.05), unique("group")
+        layer = self.layer(expiry=0.05, group_expiry=0.05)
+        group = unique("group")
         member = await Socket(layer).connect(lasting := unique("group"))
         channel = await layer.new_channel()
         await layer.send(channel, note(1))
@@ -80,7 +87,9 @@ class Queues(ChannelsTest):
         await self.becomes(lambda: self.service.topic(lasting), 1, of=lambda topic: topic.connections)
 
     async def test_ended_consumers_leave_nothing(self) -> None:
-        layer, other, group = self.layer(), self.layer(), unique("group")
+        layer = self.layer()
+        other = self.layer()
+        group = unique("group")
         users = [unique("user") if number % 2 else None for number in range(300)]
         sockets = await asyncio.gather(*(Socket(layer, user).connect(group) for user in users))
         for one in sockets[:150]:
@@ -111,7 +120,9 @@ class Queues(ChannelsTest):
 
 class Senders(ChannelsTest):
     async def test_threads_with_short_loops_send_without_a_session(self) -> None:
-        layer, sender, group = self.layer(), self.layer(), unique("group")
+        layer = self.layer()
+        sender = self.layer()
+        group = unique("group")
         channel = await asyncio.to_thread(async_to_sync(layer.new_channel, force_new_loop=True))
         await self.add(layer, group, channel)
 
@@ -128,7 +139,8 @@ class Senders(ChannelsTest):
     async def test_without_a_cluster_a_server_goes_on_and_a_sender_raises(self) -> None:
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
-            api, group = f"http://127.0.0.1:{closed.getsockname()[1]}", unique("group")
+            api = f"http://127.0.0.1:{closed.getsockname()[1]}"
+            group = unique("group")
             sent = asyncio.create_task(self.layer(api).group_send(group, note(0)))
             layer = self.layer(api)
             member = await Socket(layer, unique("user")).connect(group)
@@ -140,7 +152,9 @@ class Senders(ChannelsTest):
         self.assertEqual(self.lost("unavailable"), 2)
 
     async def test_close_sends_what_is_queued_and_the_next_use_starts_anew(self) -> None:
-        layer, leaving, group = self.layer(), self.layer(), unique("group")
+        layer = self.layer()
+        leaving = self.layer()
+        group = unique("group")
         await self.add(layer, group, channel := await layer.new_channel())
         for number in range(2):
             await Socket(leaving).connect()
@@ -151,7 +165,9 @@ class Senders(ChannelsTest):
 
 class NamedChannels(ChannelsTest):
     async def test_workers_share_the_jobs_and_outlive_each_other(self) -> None:
-        sender, workers, name = self.layer(), [self.layer(), self.layer()], unique("jobs")
+        sender = self.layer()
+        workers = [self.layer(), self.layer()]
+        name = unique("jobs")
         done: list[list[int]] = [[], []]
 
         async def work(index: int) -> None:

@@ -10,12 +10,15 @@ from kit import PATIENCE, PATIENT, eventually, unique
 
 from switchboard_service.channels._middleware import authenticated_user
 
-PUSH, CALL, MISSED = "switchboard.push", "switchboard.call", "switchboard.missed"
+PUSH = "switchboard.push"
+CALL = "switchboard.call"
+MISSED = "switchboard.missed"
 
 
 class Users(ChannelsTest):
     async def test_a_user_is_listed_from_before_the_consumer_to_the_close(self) -> None:
-        layer, user = self.layer(), unique("user")
+        layer = self.layer()
+        user = unique("user")
 
         async def named(scope: Any) -> object:
             return {"user": user, "device": scope["path"]}
@@ -38,8 +41,11 @@ class Users(ChannelsTest):
         self.assertNotIn("switchboard", socket.consumer.scope)
 
     async def test_only_a_consumer_with_a_handler_gets_pushes(self) -> None:
-        layer, user, group = self.layer(), unique("user"), unique("group")
-        aware, unaware = await Socket(layer, user, (PUSH,)).connect(group), await Socket(layer, user).connect(group)
+        layer = self.layer()
+        user = unique("user")
+        group = unique("group")
+        aware = await Socket(layer, user, (PUSH,)).connect(group)
+        unaware = await Socket(layer, user).connect(group)
         await self.becomes(lambda: self.service.members(group), 2, of=lambda found: len(found.members))
         self.assertEqual((await self.service.push_to_user(user, b"\xff", **PATIENT)).outcome, "partial")
         await self.service.push_to_topic(group, {"a": 1}, event="news", **PATIENT)
@@ -49,7 +55,10 @@ class Users(ChannelsTest):
         self.assertEqual(aware.events[1], {"type": PUSH, "event": "news", "data": {"a": 1}, "topic": group})
 
     async def test_a_service_changes_the_groups_of_a_user(self) -> None:
-        layer, other, user, group = self.layer(), self.layer(), unique("user"), unique("group")
+        layer = self.layer()
+        other = self.layer()
+        user = unique("user")
+        group = unique("group")
         socket = await Socket(layer, user).connect()
         await self.becomes(lambda: self.service.subscribe(user, [group]), 1, of=lambda done: done.connections)
         await other.group_send(group, note(1))
@@ -74,7 +83,8 @@ class Users(ChannelsTest):
         self.assertEqual((await asyncio.wait_for(calls[0], PATIENCE)).outcome, "unknown")
 
     async def test_a_refused_client_gets_its_code_and_no_consumer(self) -> None:
-        layer, user = self.layer(), unique("user")
+        layer = self.layer()
+        user = unique("user")
         await self.ban(user)
         socket = await Socket(layer, {"user": user, "policy": "newest_wins"}).connect()
         self.assertEqual(await socket.frame(), {"type": "websocket.close", "code": 4004, "reason": "forbidden"})
@@ -93,7 +103,8 @@ class Users(ChannelsTest):
         self.assertEqual((socket.texts, socket.link.output_queue.qsize()), ([], 0))
 
     async def test_an_exclusive_user_waits_through_a_lost_lease(self) -> None:
-        relay, user = await self.relay(), unique("user")
+        relay = await self.relay()
+        user = unique("user")
         layer = self.layer(relay.url, lease=await self.shortest_lease())
         exclusive = await Socket(layer, {"user": user, "policy": "oldest_wins"}, (MISSED,)).connect()
         guest = await Socket(layer, handles=(MISSED,)).connect()

@@ -144,7 +144,8 @@ async def welcome(client: Client, registration: Registration) -> None:
 
 async def handle(websocket: ServerConnection) -> None:
     assert websocket.request
-    client, options = Client(websocket), dict[str, Any](parse_qsl(urlsplit(websocket.request.path).query))
+    client = Client(websocket)
+    options = dict[str, Any](parse_qsl(urlsplit(websocket.request.path).query))
     if registry.draining.is_set():
         await client.close(RESTART, "draining")
         return

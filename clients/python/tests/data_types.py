@@ -79,7 +79,9 @@ class Answerer(Recorder):
 
 class DataTypes(ClusterTest):
     async def check_everywhere(self, value: dict[str, Any], form: object, **settings: Any) -> None:
-        registry, client, topic = self.registry(**settings), Answerer(value), unique("topic")
+        registry = self.registry(**settings)
+        client = Answerer(value)
+        topic = unique("topic")
         service = AsyncService(APIS, deadline=PATIENCE, attempt=PATIENCE, **settings)
         self.addAsyncCleanup(service.close)
         await self.connect(registry, client, topic, meta=value)
@@ -126,7 +128,9 @@ class DataTypes(ClusterTest):
 
 class Users(ClusterTest):
     async def test_a_uuid_and_bytes_name_the_user_with_that_text(self) -> None:
-        registry, client, user = self.registry(), Recorder(), uuid4()
+        registry = self.registry()
+        client = Recorder()
+        user = uuid4()
         self.assertTrue(await registry.registered(registry.register(user, client)))
         self.assertTrue((await self.service.users([user]))[user].online)
         names: list[Any] = [user, str(user), str(user).encode()]
@@ -137,13 +141,15 @@ class Users(ClusterTest):
         self.assertEqual(jwt.decode(token, SECRET, ["HS256"])["sub"], str(user))
 
     async def test_a_registry_takes_an_object_with_a_text_of_its_own(self) -> None:
-        registry, name = self.registry(), unique("user")
+        registry = self.registry()
+        name = unique("user")
         user = type("ObjectId", (), {"__str__": lambda _: name})()
         self.assertTrue(await registry.registered(registry.register(user, Recorder())))
         self.assertTrue((await self.service.user(name)).online)
 
     async def test_the_end_of_a_ban_needs_a_time_zone(self) -> None:
-        user, until = unique("user"), datetime.now(UTC).replace(microsecond=123000) + timedelta(hours=1)
+        user = unique("user")
+        until = datetime.now(UTC).replace(microsecond=123000) + timedelta(hours=1)
         with self.assertRaisesRegex(ValueError, "until: .* time zone"):
             await self.service.ban(user, until=until.replace(tzinfo=None))
         ban = await self.service.ban(user, until=until)

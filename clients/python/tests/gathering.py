@@ -28,7 +28,9 @@ from sharing import API, PATIENCE, children
 
 from switchboard_service import AsyncService, Service, SwitchboardError, _gathering
 
-CLIENTS, LIMITED_API, RELEASED_API = os.environ["CLIENTS"], os.environ["LIMITED_API"], os.environ.get("RELEASED_API")
+CLIENTS = os.environ["CLIENTS"]
+LIMITED_API = os.environ["LIMITED_API"]
+RELEASED_API = os.environ.get("RELEASED_API")
 
 TIMES: dict[str, Any] = {"deadline": 2 * PATIENCE, "attempt": PATIENCE}
 
@@ -68,12 +70,14 @@ class Proxy(ThreadingHTTPServer):
 
     def __init__(self, answer: Callable[[Seen], Answer]) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
-        self.url, self.answer = f"http://127.0.0.1:{self.server_port}", answer
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.answer = answer
         self.seen: list[Seen] = []
         self.arrivals = threading.Semaphore(0)
 
     def sizes(self) -> list[int]:
-        seen, self.seen = self.seen, []
+        seen = self.seen
+        self.seen = []
         return [request.size for request in seen]
 
 
@@ -191,14 +195,16 @@ class Tasks(Case):
 
     def serve(self, answer: Callable[[Seen], Answer] = Seen.forward) -> Proxy:
         proxy = self.proxy(answer)
-        self.service, self.runner = AsyncService(proxy.url, **TIMES), self.enterContext(asyncio.Runner())
+        self.service = AsyncService(proxy.url, **TIMES)
+        self.runner = self.enterContext(asyncio.Runner())
         return proxy
 
     def together(self, pushes: list[Push]) -> Any:
         return self.runner.run(in_tasks(self.service, pushes))
 
     def test_calls_share_a_request_arrive_in_order_and_get_their_own_results(self) -> None:
-        proxy, client = self.serve(), self.client()
+        proxy = self.serve()
+        client = self.client()
         pushes = burst(client.user, 64)
         pushes[7] = lambda service: service.push_to_connection(client.connection, 7, consistency="cached")
         results = self.together(pushes)
@@ -252,7 +258,8 @@ class Tasks(Case):
         self.assertEqual(sorted(proxy.sizes()), [2, 3])
 
     def test_results_and_errors_equal_those_of_lone_calls(self) -> None:
-        proxy, client = self.serve(), self.client()
+        proxy = self.serve()
+        client = self.client()
         user = client.user
         self.together([to(user, "first", idempotency_key="used")])
         pushes = [
@@ -278,13 +285,15 @@ class Tasks(Case):
         self.assertEqual(kinds, ["delivered"] * 3 + ["offline"] * 2 + [400] * 3 + [422])
 
     def test_data_arrives_as_from_a_lone_call(self) -> None:
-        _, client = self.serve(), self.client()
+        self.serve()
+        client = self.client()
         for data in {"z": 1.0, "a": 10**30 + 1}, "half an emoji: \ud83d", json.loads("[" * 200 + "]" * 200):
             self.together([to(client.user, data)] * 2)
             self.assertEqual(repr([frame["data"] for frame in client.pushes()]), repr([data, data]))
 
     def test_a_malformed_push_fails_alone_and_gathering_goes_on(self) -> None:
-        proxy, client = self.serve(), self.client()
+        proxy = self.serve()
+        client = self.client()
         error, *results = self.together([to(client.user, ttl=-1), *burst(client.user, 3)])
         self.assertRegex(str(error), "^ttl_ms")
         self.assertEqual((outcomes(results), proxy.sizes()), ({"delivered"}, [4, 1, 1, 1, 1]))
@@ -316,13 +325,15 @@ class Tasks(Case):
         self.assertEqual(sorted(proxy.sizes()), [1] * 2 * len(alone) + [2] * len(apart))
 
     def test_after_a_lost_response_each_message_is_written_once_and_nobody_counts_as_offline(self) -> None:
-        proxy, client = self.serve(lose_gathered), self.client()
+        proxy = self.serve(lose_gathered)
+        client = self.client()
         absent, *results = self.together([to("nobody"), *burst(client.user, 20)])
         self.assertEqual((absent.outcome, outcomes(results)), ("unknown", {"delivered"}))
         self.assertEqual((proxy.sizes(), client.data()), ([21] + [1] * 21, list(range(20))))
 
     def test_calls_go_on_to_the_next_address_and_an_unsent_request_loses_nothing(self) -> None:
-        proxy, deaf = self.serve(), self.enterContext(socket.socket())
+        proxy = self.serve()
+        deaf = self.enterContext(socket.socket())
         deaf.bind(("127.0.0.1", 0))
         self.service = AsyncService([f"http://127.0.0.1:{deaf.getsockname()[1]}", proxy.url], **TIMES)
         for sizes in [1, 1, 1], [3]:
@@ -338,20 +349,23 @@ class Tasks(Case):
                 answer["results"][0] = {"error": {"code": "rate_limited", "message": "too many"}, "status": 429}
             return status, json.dumps(answer).encode()
 
-        proxy, began = self.serve(limit), time.monotonic()
+        proxy = self.serve(limit)
+        began = time.monotonic()
         self.assertEqual((outcomes(self.together(burst("nobody", 3))), proxy.sizes()), ({"offline"}, [3, 1]))
         self.assertGreater(time.monotonic() - began, 0.99)
 
     def test_a_silent_process_ends_each_call_at_its_deadline(self) -> None:
         gate = self.gate()
-        proxy, began = self.serve(lambda _: (gate.wait(), (502, b""))[1]), time.monotonic()
+        proxy = self.serve(lambda _: (gate.wait(), (502, b""))[1])
+        began = time.monotonic()
         results = self.together([to("nobody", timeout=0.1, deadline=0.9)] * 2)
         self.assertEqual((outcomes(results), proxy.sizes()[0]), ({"unknown"}, 2))
         self.assertTrue(0.99 < time.monotonic() - began < PATIENCE)
 
     def test_a_cancellation_ends_only_its_call_and_the_last_one_ends_the_request(self) -> None:
         gate = self.gate()
-        proxy, client = self.serve(lambda request: (gate.wait(), request.forward())[1]), self.client()
+        proxy = self.serve(lambda request: (gate.wait(), request.forward())[1])
+        client = self.client()
 
         async def start(user: str, count: int) -> list[asyncio.Task[Any]]:
             tasks = [asyncio.create_task(push(self.service)) for push in burst(user, count)]
@@ -379,7 +393,8 @@ class Tasks(Case):
         self.assertEqual({type(error) for error in self.together(burst("nobody", 3))}, {RuntimeError})
 
     def test_a_limit_of_items_makes_the_requests_smaller(self) -> None:
-        proxy, client = self.serve(lambda request: request.forward(LIMITED_API)), self.client()
+        proxy = self.serve(lambda request: request.forward(LIMITED_API))
+        client = self.client()
         for sizes in [12], [6, 6], [3, 3, 3, 3]:
             self.assertEqual(outcomes(self.together(burst(client.user, 12))), {"delivered"})
             self.assertEqual([size for size in proxy.sizes() if size > 1], sizes)
@@ -388,13 +403,15 @@ class Tasks(Case):
     @unittest.skipUnless(RELEASED_API, "no earlier release runs")
     def test_an_earlier_release_beside_this_one_gets_single_requests(self) -> None:
         apis = [str(RELEASED_API), API] * 10
-        proxy, client = self.serve(lambda request: request.forward(apis.pop())), self.client()
+        proxy = self.serve(lambda request: request.forward(apis.pop()))
+        client = self.client()
         for sizes in [4], [4, 1, 1, 1, 1], [1, 1, 1, 1]:
             self.assertEqual((outcomes(self.together(burst(client.user, 4))), proxy.sizes()), ({"delivered"}, sizes))
         self.assertEqual(client.data(), sorted([*range(4)] * 3))
 
     def test_loops_of_several_threads_gather_their_own_calls(self) -> None:
-        proxy, client = self.serve(), self.client()
+        proxy = self.serve()
+        client = self.client()
         with ThreadPoolExecutor(4) as threads:
             for results in threads.map(asyncio.run, [in_tasks(self.service, burst(client.user, 10)) for _ in range(8)]):
                 self.assertEqual(outcomes(results), {"delivered"})
@@ -411,7 +428,8 @@ class Threads(Case):
 
     def behind_two(self, count: int, answer: Callable[[Seen], Answer] = Seen.forward) -> tuple[Service, Proxy]:
         """Service with two requests in flight, behind which `count` calls make one batch."""
-        gate, threads = threading.Event(), self.enterContext(ThreadPoolExecutor(2))
+        gate = threading.Event()
+        threads = self.enterContext(ThreadPoolExecutor(2))
         proxy = self.proxy(lambda request: (gate.wait(), (404, b""))[1] if "slow" in request.path else answer(request))
         self.addCleanup(gate.set)
         self.enterContext(patch.multiple(_gathering, HOLD=10 * PATIENCE, ITEMS_MAX=count))
@@ -423,7 +441,8 @@ class Threads(Case):
         return service, proxy
 
     def test_many_threads_share_requests_and_get_their_own_results(self) -> None:
-        proxy, client = self.proxy(), self.client()
+        proxy = self.proxy()
+        client = self.client()
         service = Service(proxy.url, **TIMES)
         with ThreadPoolExecutor(64) as threads:
             ids = [result.id for result in threads.map(lambda push: push(service), burst(client.user, 640))]
@@ -440,7 +459,8 @@ class Threads(Case):
 
     def test_one_caller_never_waits(self) -> None:
         proxy = self.proxy()
-        service, began = Service(proxy.url, **TIMES), time.monotonic()
+        service = Service(proxy.url, **TIMES)
+        began = time.monotonic()
         with patch.object(_gathering, "HOLD", 10 * PATIENCE):
             self.assertEqual(outcomes(push(service) for push in burst("nobody", 5)), {"offline"})
         self.assertLess(time.monotonic() - began, PATIENCE)
@@ -453,32 +473,37 @@ class Threads(Case):
             self.assertEqual(outcomes(in_threads(service, burst("nobody", 3))), {"offline"})
 
     def test_an_error_goes_to_its_own_thread(self) -> None:
-        (service, proxy), client = self.behind_two(4), self.client()
+        service, proxy = self.behind_two(4)
+        client = self.client()
         error, absent, *results = in_threads(service, [to("long" * 100), to("nobody"), *burst(client.user, 2)])
         self.assertEqual((error.status, absent.outcome, outcomes(results)), (400, "offline", {"delivered"}))
         self.assertEqual(proxy.sizes(), [4])
 
     def test_after_a_lost_response_each_message_is_written_once(self) -> None:
-        (service, proxy), client = self.behind_two(8, lose_gathered), self.client()
+        service, proxy = self.behind_two(8, lose_gathered)
+        client = self.client()
         self.assertEqual(outcomes(in_threads(service, burst(client.user, 8))), {"delivered"})
         self.assertEqual((proxy.sizes(), client.data()), ([8] + [1] * 8, list(range(8))))
 
     @unittest.skipUnless(RELEASED_API, "no earlier release runs")
     def test_an_earlier_release_gets_single_requests(self) -> None:
-        (service, proxy), client = self.behind_two(3, lambda request: request.forward(str(RELEASED_API))), self.client()
+        service, proxy = self.behind_two(3, lambda request: request.forward(str(RELEASED_API)))
+        client = self.client()
         for sizes in [3, 1, 1, 1], [1, 1, 1]:
             self.assertEqual(outcomes(in_threads(service, burst(client.user, 3))), {"delivered"})
             self.assertEqual(proxy.sizes(), sizes)
 
     def test_the_others_go_on_if_the_sending_thread_is_interrupted(self) -> None:
-        (service, _), client = self.behind_two(3), self.client()
+        service, _ = self.behind_two(3)
+        client = self.client()
         with patch.object(_gathering.Batch, "read", side_effect=KeyboardInterrupt):
             results = in_threads(service, burst(client.user, 3))
         kinds = sorted(getattr(result, "outcome", "interrupted") for result in results)
         self.assertEqual((kinds, client.data()), (["delivered", "delivered", "interrupted"], [0, 1, 2]))
 
     def test_children_and_copies_neither_wait_for_the_parent_nor_send_its_calls(self) -> None:
-        (service, proxy), client = self.behind_two(2), self.client()
+        service, proxy = self.behind_two(2)
+        client = self.client()
         with ThreadPoolExecutor(1) as threads:
             waiting = threads.submit(to(client.user, 0), service)
             for data in 1, 2:

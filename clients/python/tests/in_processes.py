@@ -29,7 +29,8 @@ async def hold(registry: Registry, client: Recorder) -> Registration:
 
 class Starts(unittest.TestCase):
     def setUp(self) -> None:
-        self.registry, self.service = Registry(APIS, lease=60), Service(APIS, deadline=PATIENCE)
+        self.registry = Registry(APIS, lease=60)
+        self.service = Service(APIS, deadline=PATIENCE)
         self.addCleanup(self.service.close)
 
     def gateways(self, client: Recorder) -> list[str]:
@@ -42,7 +43,9 @@ class Starts(unittest.TestCase):
         return child
 
     def test_a_child_starts_anew_and_leaves_the_session_of_its_parent_alone(self) -> None:
-        registry, ann, bob = self.registry, Recorder(), Recorder()
+        registry = self.registry
+        ann = Recorder()
+        bob = Recorder()
 
         async def in_child() -> None:
             assert registry.session is None and not await registry.may_serve(inherited)
@@ -53,7 +56,8 @@ class Starts(unittest.TestCase):
             await registry.close()
 
         with asyncio.Runner() as runner:
-            inherited, session = runner.run(hold(registry, ann)), registry.session
+            inherited = runner.run(hold(registry, ann))
+            session = registry.session
             child = self.fork(lambda: asyncio.run(in_child()))
             runner.run(asyncio.to_thread(child.join, PATIENCE))
             self.assertEqual(child.exitcode, 0)
@@ -62,7 +66,8 @@ class Starts(unittest.TestCase):
             runner.run(registry.close())
 
     def test_a_child_does_not_keep_a_dead_parent_online(self) -> None:
-        ann, (waiting, release) = Recorder(), os.pipe()
+        ann = Recorder()
+        waiting, release = os.pipe()
 
         async def fork_and_die() -> None:
             await hold(self.registry, ann)
@@ -92,7 +97,9 @@ class Starts(unittest.TestCase):
         self.assertEqual(len(set(sessions) - {None}), 4)
 
     def test_other_threads_can_use_it(self) -> None:
-        registry, ann, room = self.registry, Recorder(), unique("room")
+        registry = self.registry
+        ann = Recorder()
+        room = unique("room")
 
         async def in_thread() -> None:
             registration = await hold(registry, ann)
@@ -131,7 +138,8 @@ class Example(ClusterTest):
 
     async def one_client_at_each_worker(self, port: int, room: str) -> dict[str, ClientConnection]:
         """Stops each worker that has a client, so that another one accepts the next."""
-        clients, workers = {}, []
+        clients = {}
+        workers = []
         for _ in range(4):
             user = unique("user")
             url = f"ws://127.0.0.1:{port}/ws?user={user}&room={room}"
@@ -145,7 +153,8 @@ class Example(ClusterTest):
         return clients
 
     async def test_the_user_of_each_worker_gets_all_pushes_and_all_of_the_room(self) -> None:
-        port, room = self.start(), unique("room")
+        port = self.start()
+        room = unique("room")
         # The first round can stop a worker for longer than its lease, while the others start.
         await self.one_client_at_each_worker(port, unique("room"))
         clients = await self.one_client_at_each_worker(port, room)

@@ -144,7 +144,8 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         loop.slow_callback_duration = PATIENCE
         self.service = AsyncService(APIS, deadline=PATIENCE, attempt=PATIENCE)
         self.addAsyncCleanup(self.service.close)
-        self._log, logger = _Lines(), logging.getLogger("switchboard_service")
+        self._log = _Lines()
+        logger = logging.getLogger("switchboard_service")
         logger.addHandler(self._log)
         self.addCleanup(logger.removeHandler, self._log)
 

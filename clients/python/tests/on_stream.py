@@ -13,8 +13,11 @@ from switchboard_service import IncomingCall, Message, Sent, Service, Switchboar
 class Topics(ClusterTest):
     async def test_both_services_reach_each_subscriber_once_and_the_process(self) -> None:
         inbox: list[Message] = []
-        registry, one, both = self.registry(on_message=inbox.append), Recorder(), Recorder()
-        a, b = unique("a"), unique("b")
+        registry = self.registry(on_message=inbox.append)
+        one = Recorder()
+        both = Recorder()
+        a = unique("a")
+        b = unique("b")
         await self.connect(registry, one, b)
         await self.connect(registry, both, b, a)
         session = registry.session or ""
@@ -33,10 +36,14 @@ class Topics(ClusterTest):
         self.assertEqual((await self.service.push_to_session(session, 5, **PATIENT)).outcome, "offline")
 
     async def test_the_cluster_counts_lists_and_changes_the_subscribers(self) -> None:
-        registry, ann, bob, room = self.registry(), Recorder(), Recorder(), unique("room")
+        registry = self.registry()
+        ann = Recorder()
+        bob = Recorder()
+        room = unique("room")
         await self.connect(registry, ann, room, f"{room}:2")
         await self.connect(registry, bob)
-        service, third = self.service, f"{room}:3"
+        service = self.service
+        third = f"{room}:3"
         await self.becomes(lambda: service.subscribe(bob.user, [room, third]), 1, lambda done: done.connections)
         await self.becomes(lambda: service.topic(room), 2, lambda topic: topic.connections)
         await self.becomes(
@@ -48,8 +55,11 @@ class Topics(ClusterTest):
         self.assertEqual(bob.subscriptions, [([room, third], True), ([room], False)])
 
     async def test_more_topics_than_one_batch_takes_are_joined_and_left(self) -> None:
-        registry, client, prefix = self.registry(), Recorder(), unique("many")
-        registration, topics = await self.connect(registry, client), [f"{prefix}:{n}" for n in range(1200)]
+        registry = self.registry()
+        client = Recorder()
+        prefix = unique("many")
+        registration = await self.connect(registry, client)
+        topics = [f"{prefix}:{n}" for n in range(1200)]
         self.assertTrue(all(await asyncio.gather(*(registry.join(registration, topic) for topic in topics))))
         await self.becomes(lambda: self.service.topic(topics[-1]), 1, lambda topic: topic.connections)
         registry.unregister(registration)
@@ -58,7 +68,9 @@ class Topics(ClusterTest):
 
     async def test_an_invalid_topic_fails_alone(self) -> None:
         # With a key, the registry leaves topics of up to 200 bytes to the cluster.
-        registry, client, room = self.registry(key="unused"), Recorder(), unique("room")
+        registry = self.registry(key="unused")
+        client = Recorder()
+        room = unique("room")
         registration = await self.connect(registry, client)
         for topic in "", "a\n", "\ud800", "é" * 101:
             with self.assertRaisesRegex(ValueError, "topic"):
@@ -71,14 +83,16 @@ class Topics(ClusterTest):
 
 class Pushes(ClusterTest):
     async def test_more_pushes_than_the_stream_takes_at_once_arrive_in_order(self) -> None:
-        registry, client = self.registry(), Recorder()
+        registry = self.registry()
+        client = Recorder()
         await self.connect(registry, client)
         await asyncio.gather(*(registry.push_to_user(client.user, n, **PATIENT) for n in range(1500)))
         await eventually(lambda: len(client.messages) >= 1500)
         self.assertEqual(client.data, list(range(1500)))
 
     async def test_a_bad_push_fails_alone(self) -> None:
-        registry, client = self.registry(), Recorder()
+        registry = self.registry()
+        client = Recorder()
         registration = await self.connect(registry, client)
         connection = registration.connection
         for data in "x" * (5 << 20), bytes(1 << 20), "x" * (1 << 20):
@@ -93,7 +107,8 @@ class Pushes(ClusterTest):
         self.assertEqual((client.data, registration.connection, self.logged("too large")), ([largest], connection, 1))
 
     async def test_a_push_that_python_cannot_parse_leaves_the_stream_open(self) -> None:
-        registry, client = self.registry(), Recorder()
+        registry = self.registry()
+        client = Recorder()
         await self.connect(registry, client)
         await self.post(f"/v1/users/{client.user}/push", b'{"timeout_ms":30000,"data":%s}' % (b"9" * 5000))
         self.assertEqual((await self.service.push_to_user(client.user, 1, **PATIENT)).outcome, "delivered")
@@ -107,7 +122,8 @@ class Pushes(ClusterTest):
             async def answer_call(self, call: IncomingCall) -> object:
                 return "x" * (5 << 20)
 
-        registry, client = self.registry(), Replier()
+        registry = self.registry()
+        client = Replier()
         await self.connect(registry, client)
         for data, expected in ("odd", "invalid"), ("long", "too_large"):
             pushed: Any = await self.service.push_to_user(client.user, data, ack="client", **PATIENT)
@@ -120,7 +136,8 @@ class Pushes(ClusterTest):
             async def push(self, message: Message) -> bool:
                 return await asyncio.Event().wait()
 
-        registry, client = self.registry(), Stalled()
+        registry = self.registry()
+        client = Stalled()
         await self.connect(registry, client)
         unawaited = await registry.push_to_user(client.user, 0, ack="none", **PATIENT)
         self.assertIn(unawaited.outcome, ("accepted", "delivered"))
@@ -157,7 +174,9 @@ class Pushes(ClusterTest):
 
 class Failures(ClusterTest):
     async def test_open_pushes_of_a_lost_carrier_are_repeated_and_arrive_once(self) -> None:
-        relay, receiver, client = await self.relay(), self.registry(), Recorder()
+        relay = await self.relay()
+        receiver = self.registry()
+        client = Recorder()
         sender = self.registry([relay.url, APIS[1]])
         await self.connect(receiver, client)
         await self.connect(sender, Recorder())
@@ -172,7 +191,9 @@ class Failures(ClusterTest):
         self.assertEqual((client.data, sender.session), (list(range(51)), session))
 
     async def test_in_an_outage_a_join_returns_and_churn_leaves_nothing(self) -> None:
-        relay, client, room = await self.relay(), Recorder(), unique("room")
+        relay = await self.relay()
+        client = Recorder()
+        room = unique("room")
         registry = self.registry(relay.url)
         registration = await self.connect(registry, client)
         relay.hold()
@@ -189,9 +210,14 @@ class Failures(ClusterTest):
         self.assertEqual((await self.service.push_to_topic(room, 1, **PATIENT)).outcome, "delivered")
 
     async def test_a_block_within_the_lease_changes_nothing_and_a_longer_one_is_told(self) -> None:
-        lease, room, kept, lost = await self.shortest_lease(), unique("room"), Recorder(), Recorder()
-        patient, hasty = self.registry(), self.registry(lease=lease)
-        first, second = await self.connect(patient, kept, room), await self.connect(hasty, lost, room)
+        lease = await self.shortest_lease()
+        room = unique("room")
+        kept = Recorder()
+        lost = Recorder()
+        patient = self.registry()
+        hasty = self.registry(lease=lease)
+        first = await self.connect(patient, kept, room)
+        second = await self.connect(hasty, lost, room)
         connections = first.connection, second.connection
         block_until_offline(lost.user, at_least=lease)
         lost.misses = 0

@@ -40,7 +40,9 @@ class RelayTest(ClusterTest):
         return peer
 
     async def test_a_burst_and_large_messages_arrive_in_order(self) -> None:
-        sender, receiver, room = await self.peer(), await self.peer(APIS[::-1]), unique("room")
+        sender = await self.peer()
+        receiver = await self.peer(APIS[::-1])
+        room = unique("room")
         await held(receiver.relay, room)
         sent = [b"%d" % number for number in range(50_000)]
         sent[100:100] = [b"", os.urandom(45_000), os.urandom(45_001), os.urandom(3_000_000)]
@@ -51,9 +53,12 @@ class RelayTest(ClusterTest):
         self.assertEqual(sender.messages, [])
 
     async def test_a_sender_without_a_session_reaches_only_the_holders_of_a_topic(self) -> None:
-        holder, other, room = await self.peer(), await self.peer(), unique("room")
+        holder = await self.peer()
+        other = await self.peer()
+        room = unique("room")
         await held(holder.relay, room)
-        sender, large = Sender(other.settings), os.urandom(200_000)
+        sender = Sender(other.settings)
+        large = os.urandom(200_000)
         self.addAsyncCleanup(sender.close)
         sender.send(large, [room])
         await asyncio.wrap_future(sender.request(b"last", [room]))
@@ -65,7 +70,8 @@ class RelayTest(ClusterTest):
 
     async def test_messages_are_sent_again_and_taken_once_after_a_broken_stream(self) -> None:
         wire = await self.relay()
-        sender, receiver = await self.peer(wire.url), await self.peer()
+        sender = await self.peer(wire.url)
+        receiver = await self.peer()
         wire.downward.clear()
         first = sender.relay.request(b"first", [self.base])
         await eventually(lambda: receiver.messages)
@@ -77,7 +83,8 @@ class RelayTest(ClusterTest):
         self.assertEqual(receiver.messages, [b"first", b"second"])
 
     async def test_every_message_beyond_the_outbox_is_counted(self) -> None:
-        sender, megabyte = await self.peer(), bytes(1 << 20)
+        sender = await self.peer()
+        megabyte = bytes(1 << 20)
         sender.relay.send(bytes(65 << 20), [unique("room")])
         self.assertEqual([error.code for error in sender.errors], ["too_large"])
         receipts = [sender.relay.request(megabyte, [unique("room")]) for _ in range(70)]
@@ -90,7 +97,9 @@ class RelayTest(ClusterTest):
         sender.relay._shut()
 
     async def test_the_receivers_of_a_message_that_is_given_up_are_told(self) -> None:
-        sender, receiver, room = await self.peer(), await self.peer(), unique("room")
+        sender = await self.peer()
+        receiver = await self.peer()
+        room = unique("room")
         member = Recorder()
         receiver.relay.enter(receiver.relay.guest(member), room)
         await held(receiver.relay, room)
@@ -106,8 +115,11 @@ class RelayTest(ClusterTest):
         self.assertEqual(peer.errors[0].code, "session_ended")
 
     async def test_guests_are_counted_and_get_pushes_but_are_no_members(self) -> None:
-        relay, room = (await self.peer()).relay, unique("room")
-        guest, hidden, user = Recorder(), Recorder(), Recorder()
+        relay = (await self.peer()).relay
+        room = unique("room")
+        guest = Recorder()
+        hidden = Recorder()
+        user = Recorder()
         registration = relay.register(identity_of(user.user) or Identity({}), user)
         for one in relay.guest(guest), relay.guest(hidden, hidden=True), registration:
             relay.enter(one, room)

@@ -28,7 +28,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from switchboard_service import AsyncService, Change, Compacted, Registry, Service, TokenSigner, Unsettled
 
-API, PATIENCE = os.environ["API"], float(os.environ["PATIENCE"])
+API = os.environ["API"]
+PATIENCE = float(os.environ["PATIENCE"])
 
 TIMES: dict[str, Any] = {"deadline": PATIENCE, "attempt": PATIENCE}
 
@@ -91,7 +92,8 @@ def number(event: Change | Compacted) -> int:
 class Processes(unittest.TestCase):
     def test_workers_of_gunicorn_get_their_own_answers(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            url, descriptor = f"http://127.0.0.1:{listener.getsockname()[1]}", listener.fileno()
+            url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+            descriptor = listener.fileno()
             flags = ["--preload", "-w", "4", "--no-control-socket", "--bind", f"fd://{descriptor}", "wsgi:application"]
             command = [sys.executable, "-m", "gunicorn", *flags]
             server = subprocess.Popen(command, cwd=Path(__file__).parent, pass_fds=[descriptor])
@@ -129,7 +131,8 @@ class Processes(unittest.TestCase):
                 thread.result()
 
     def test_a_child_that_closes_leaves_the_connections_of_its_parent_open(self) -> None:
-        blocking, awaited = Service(API, **TIMES), AsyncService(API, **TIMES)
+        blocking = Service(API, **TIMES)
+        awaited = AsyncService(API, **TIMES)
 
         def close_both() -> None:
             blocking.close()
@@ -171,7 +174,8 @@ class Processes(unittest.TestCase):
 
 class Loops(unittest.TestCase):
     def test_ended_loops_leave_no_sockets(self) -> None:
-        service, before = AsyncService(API, **TIMES), sockets()
+        service = AsyncService(API, **TIMES)
+        before = sockets()
         for _ in range(300):
             look_up(service, 1)
         self.assertLessEqual(sockets(), before)
@@ -236,7 +240,8 @@ async def first(events: AsyncIterator[Change | Compacted]) -> Change | Compacted
 class Registries(unittest.TestCase):
     def test_a_registry_serves_other_threads_and_refuses_other_processes(self) -> None:
         client: Any = None
-        service, name = Service(API, **TIMES), uuid.uuid4().hex
+        service = Service(API, **TIMES)
+        name = uuid.uuid4().hex
 
         async def create() -> Registry:
             return Registry(API, gateway=name, deliver_url=f"http://127.0.0.1:{deaf.getsockname()[1]}", lease=60)

@@ -8,7 +8,7 @@ from kit import APIS, eventually
 from socketio_kit import App, ManagerTest
 
 from switchboard_service._relay import Relay, RelaySettings
-from switchboard_service._relay.outbox import Parcel
+from switchboard_service._relay.outbox import OutgoingBatch
 
 
 class FormerServer:
@@ -62,9 +62,9 @@ class AnswersTest(ManagerTest):
         fields_of = relay._fields
         fallbacks = []
 
-        def record(parcel: Parcel) -> Any:
-            fallbacks.append(fields_of(parcel)["fallback"])
-            return fields_of(parcel)
+        def record(batch: OutgoingBatch) -> Any:
+            fallbacks.append(fields_of(batch)["fallback"])
+            return fields_of(batch)
 
         relay._fields = record
         asker = {"from": former.relay.name, "session": former.relay.session}

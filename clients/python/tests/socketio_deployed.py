@@ -50,7 +50,8 @@ class DeployedTest(ManagerTest):
 
     async def check(self, *ports: int) -> None:
         """Connects a user to each of two processes, and sends between them."""
-        room, prefix = unique("t:room"), unique("user")
+        room = unique("t:room")
+        prefix = unique("user")
         auth = {"room": room, "prefix": prefix}
         first = await self.browser(ports[0], auth, headers={"X-User": "-1"})
         pid, has_loop = await first.ask("process")

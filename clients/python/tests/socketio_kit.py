@@ -77,7 +77,8 @@ class Browser:
 
     def _take(self, kind: str, text: str) -> None:
         body = text.lstrip("0123456789")
-        number, data = text.removesuffix(body), json.loads(body or "null")
+        number = text.removesuffix(body)
+        data = json.loads(body or "null")
         if kind == "0":
             self.sid = data["sid"]
         elif kind == "1":
@@ -147,7 +148,8 @@ class App:
 
     async def stop(self) -> None:
         if self.is_async:
-            self._uvicorn.should_exit = self._uvicorn.force_exit = True
+            self._uvicorn.should_exit = True
+            self._uvicorn.force_exit = True
             await self._serving
         else:
             await asyncio.to_thread(self._werkzeug.shutdown)

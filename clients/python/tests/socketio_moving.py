@@ -32,16 +32,19 @@ class AsyncMovingTest(ManagerTest):
         return f"unix://{path}"
 
     async def test_old_and_new_servers_hear_each_other_once(self) -> None:
-        url, forward = await self.redis(), recipe()
+        url = await self.redis()
+        forward = recipe()
         redis = socketio.AsyncRedisManager if self.is_async else socketio.RedisManager
         ours = AsyncSwitchboardManager if self.is_async else SwitchboardManager
-        old, new = App(self.is_async, APIS, manager=redis(url)), self.app()
+        old = App(self.is_async, APIS, manager=redis(url))
+        new = self.app()
         self.addAsyncCleanup(old.stop)
         writer = ours(APIS, channel=self.channel, write_only=True)
         self.addAsyncCleanup(new.run, writer.close)
         forward(old.manager, writer)
         forward(new.manager, redis(url, write_only=True))
-        at_old, at_new = await self.browser(old.port), await self.browser(new.port)
+        at_old = await self.browser(old.port)
+        at_new = await self.browser(new.port)
 
         async def is_subscribed() -> bool:
             await new.emit("probe", to=at_old.sid)

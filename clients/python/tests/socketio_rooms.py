@@ -36,12 +36,17 @@ class SettingsTest(unittest.TestCase):
 
 class AsyncRoomsTest(ManagerTest):
     async def test_a_targeted_room_reaches_only_servers_with_members(self) -> None:
-        sender, holder, other, room = self.app(), self.app(), self.app(), unique("t:room")
-        member, bystander = await self.browser(holder.port), await self.browser(other.port)
+        sender = self.app()
+        holder = self.app()
+        other = self.app()
+        room = unique("t:room")
+        member = await self.browser(holder.port)
+        bystander = await self.browser(other.port)
         await sender.run(sender.manager.ready)
         await eventually(lambda: sender.manager._current().agreement.routes.patterns)
         await holder.enter(member, room)
-        relay, arrived = other.manager._current().relay, list[bytes]()
+        relay = other.manager._current().relay
+        arrived = list[bytes]()
         receive = relay._on_message
 
         def record(message: bytes) -> None:
@@ -58,7 +63,10 @@ class AsyncRoomsTest(ManagerTest):
         await self.becomes(lambda: self.service.topic(room), [], lambda topic: topic.gateways)
 
     async def test_a_new_pattern_counts_when_the_last_server_without_it_has_ended(self) -> None:
-        earlier, old, later, room = self.app(), self.app(targeted=[]), self.app(), unique("t:room")
+        earlier = self.app()
+        old = self.app(targeted=[])
+        later = self.app()
+        room = unique("t:room")
         await earlier.run(earlier.manager.ready)
         browser = await self.browser(old.port)
         await old.enter(browser, room)
@@ -72,8 +80,10 @@ class AsyncRoomsTest(ManagerTest):
         await eventually(lambda: all(app.manager._current().agreement.routes.patterns for app in (earlier, later)))
 
     async def test_an_emit_follows_a_remote_join_that_the_directory_does_not_know_yet(self) -> None:
-        wire, room = await self.relay(), unique("t:room")
-        sender, holder = self.app(), self.app(wire.url)
+        wire = await self.relay()
+        room = unique("t:room")
+        sender = self.app()
+        holder = self.app(wire.url)
         browser = await self.browser(holder.port)
         await sender.run(sender.manager.ready)
         await eventually(lambda: sender.manager._current().agreement.routes.patterns)
@@ -82,15 +92,17 @@ class AsyncRoomsTest(ManagerTest):
         await eventually(lambda: room in holder.sio.rooms(browser.sid))
         await sender.emit("news", to=room)
         is_early = not entering.done()
-        line = holder.manager._current().peers[browser.sid].line
+        gate = holder.manager._current().peers[browser.sid].gate
         # On a machine that stands still, the sender can give up the join before the emit.
-        await eventually(lambda: line._held or browser.events or not is_early)
+        await eventually(lambda: gate._held or browser.events or not is_early)
         wire.resume()
         await entering
         await eventually(lambda: browser.events == [["news"]] or not is_early)
 
     async def test_a_service_subscribes_a_user_to_a_room(self) -> None:
-        app, name, room = self.app(), unique("user"), unique("t:room")
+        app = self.app()
+        name = unique("user")
+        room = unique("t:room")
         browser = await self.user(app, name)
         await self.service.subscribe(name, [room])
         await eventually(lambda: room in app.sio.rooms(browser.sid))
@@ -98,8 +110,12 @@ class AsyncRoomsTest(ManagerTest):
         await eventually(lambda: room not in app.sio.rooms(browser.sid))
 
     async def test_channels_do_not_hear_each_other(self) -> None:
-        ours, foreign, sender, room = self.app(), self.app(channel=unique("other")), self.app(), unique("t:room")
-        near, far = await self.browser(ours.port), await self.browser(foreign.port)
+        ours = self.app()
+        foreign = self.app(channel=unique("other"))
+        sender = self.app()
+        room = unique("t:room")
+        near = await self.browser(ours.port)
+        far = await self.browser(foreign.port)
         await asyncio.gather(ours.enter(near, room), foreign.enter(far, room))
         await sender.emit("news", to=room)
         await foreign.emit("end")
@@ -111,8 +127,11 @@ class AsyncRoomsTest(ManagerTest):
         for limit in "BYTES_MAX", "CONGESTED_BYTES", "OPEN_BYTES":
             self.enterContext(mock.patch.object(outbox, limit, getattr(outbox, limit) // shrinkage))
 
-        sender, receiver, room = self.app(), self.app(), unique("t:room")
-        browser, text = await self.browser(receiver.port), "x" * ((1 << 20) // shrinkage)
+        sender = self.app()
+        receiver = self.app()
+        room = unique("t:room")
+        browser = await self.browser(receiver.port)
+        text = "x" * ((1 << 20) // shrinkage)
         await receiver.enter(browser, room)
         await sender.run(sender.manager.ready)
         for number in range(80):
@@ -123,7 +142,8 @@ class AsyncRoomsTest(ManagerTest):
             self.assertEqual([event[1] for event in browser.events], [19, 39, 59, 79])
 
     async def test_a_binary_answer_returns_to_a_server_without_clients(self) -> None:
-        asker, holder = self.app(), self.app()
+        asker = self.app()
+        holder = self.app()
         browser = await self.browser(holder.port)
         call = asyncio.create_task(asker.run(asker.sio.call, "ask", 1, to=browser.sid, timeout=PATIENCE))
         number, _ = (await eventually(lambda: browser.questions))[0]
@@ -132,7 +152,8 @@ class AsyncRoomsTest(ManagerTest):
         self.assertEqual(await call, b"\x00\xff")
 
     async def test_a_write_only_manager_has_no_session_and_disconnects_a_socket(self) -> None:
-        app, gateway = self.app(), unique("writer")
+        app = self.app()
+        gateway = unique("writer")
         browser = await self.browser(app.port)
         kind = AsyncSwitchboardManager if self.is_async else SwitchboardManager
         writer = kind(APIS, channel=self.channel, write_only=True, gateway=gateway)
@@ -159,7 +180,8 @@ class AsyncRoomsTest(ManagerTest):
 
     async def test_both_sides_learn_of_a_receiver_that_is_cut_off(self) -> None:
         wire = await self.relay()
-        sender, receiver = self.app(), self.app(wire.url)
+        sender = self.app()
+        receiver = self.app(wire.url)
         browser = await self.browser(receiver.port)
         await sender.run(sender.manager.ready)
         wire.hold()
@@ -170,7 +192,9 @@ class AsyncRoomsTest(ManagerTest):
         self.assertEqual((sender.errors[0].code, sender.errors[0].body), ("unanswered", {"messages": 1}))
 
     async def test_disconnect_handlers_on_all_servers_can_list_members_at_once(self) -> None:
-        apps, lists, both = [self.app(), self.app()], list[Any](), threading.Barrier(2)
+        apps = [self.app(), self.app()]
+        lists = list[Any]()
+        both = threading.Barrier(2)
         browsers = [await self.browser(app.port) for app in apps]
 
         def handler(manager: Any) -> Any:

@@ -12,7 +12,8 @@ from switchboard_service import CallReply, CallUnknown
 
 class AsyncUsersTest(ManagerTest):
     async def test_a_user_is_online_while_connected_and_has_no_limit(self) -> None:
-        app, name = self.app(), unique("user")
+        app = self.app()
+        name = unique("user")
         options = {"user": name, "device": "web", "meta": {"plan": "pro"}}
         browsers = await asyncio.gather(*(self.browser(app.port, options) for _ in range(20)))
         found = [("web", {"plan": "pro"})] * 20
@@ -22,12 +23,15 @@ class AsyncUsersTest(ManagerTest):
         await app.run(app.sio.disconnect, browsers[0].sid)
         await asyncio.gather(*(browser.close() for browser in browsers[1:]))
         await self.becomes(lambda: self.service.user(name), False, lambda user: user.online)
-        station = app.manager._current()
-        await eventually(lambda: not station.peers and not station.lines)
+        state = app.manager._current()
+        await eventually(lambda: not state.peers and not state.gates)
 
     async def test_pushes_are_events(self) -> None:
-        app, name, room = self.app(), unique("user"), unique("t:room")
-        user, guest = await self.user(app, name), await self.browser(app.port)
+        app = self.app()
+        name = unique("user")
+        room = unique("t:room")
+        user = await self.user(app, name)
+        guest = await self.browser(app.port)
         for browser in user, guest:
             await app.enter(browser, room)
         await self.service.push_to_user(name, [1, 2], **PATIENT)
@@ -39,7 +43,8 @@ class AsyncUsersTest(ManagerTest):
         await self.becomes(lambda: self.service.members(room), [name], lambda found: [m.user for m in found.members])
 
     async def test_a_call_is_an_acknowledged_event_and_ends_with_its_socket(self) -> None:
-        app, name = self.app(), unique("user")
+        app = self.app()
+        name = unique("user")
         browser = await self.user(app, name)
         calls = [asyncio.create_task(self.service.call(name, "ask", number, timeout=300)) for number in range(3)]
         await eventually(lambda: len(browser.questions) == 3)
@@ -55,7 +60,9 @@ class AsyncUsersTest(ManagerTest):
         self.assertEqual(isinstance(result, CallUnknown) and result.reason, "disconnected")
 
     async def test_a_kick_and_a_takeover_tell_their_codes(self) -> None:
-        first, second, name = self.app(), self.app(), unique("user")
+        first = self.app()
+        second = self.app()
+        name = unique("user")
         await self.warm_up(second)
         old = await self.user(first, name, policy="newest_wins")
         new = await self.user(second, name, policy="newest_wins")
@@ -66,7 +73,9 @@ class AsyncUsersTest(ManagerTest):
         self.assertEqual(new.events, [["switchboard:close", {"code": 4100, "reason": "enough"}]])
 
     async def test_a_refusal_has_its_code_and_undoes_the_connect_handler(self) -> None:
-        app, holder, banned = self.app(), unique("user"), unique("user")
+        app = self.app()
+        holder = unique("user")
+        banned = unique("user")
         await self.user(app, holder, policy="oldest_wins")
         await self.ban(banned)
         app.handled.clear()
@@ -95,10 +104,13 @@ class AsyncUsersTest(ManagerTest):
         self.assertEqual([member.user for member in await app.run(app.manager.members, timeout=60)], ["7"])
 
     async def test_an_exclusive_user_is_not_served_while_the_lease_has_lapsed(self) -> None:
-        wire, name = await self.relay(), unique("user")
-        cut_off, other = self.app(wire.url, lease=await self.shortest_lease()), self.app()
+        wire = await self.relay()
+        name = unique("user")
+        cut_off = self.app(wire.url, lease=await self.shortest_lease())
+        other = self.app()
         await self.warm_up(other)
-        old, guest = await self.user(cut_off, name, policy="newest_wins"), await self.browser(cut_off.port)
+        old = await self.user(cut_off, name, policy="newest_wins")
+        guest = await self.browser(cut_off.port)
         wire.hold()
         await self.user(other, name, policy="newest_wins")
         await old.send('42["note","stale"]')
@@ -110,7 +122,8 @@ class AsyncUsersTest(ManagerTest):
         self.assertNotIn(("note", old.sid, "stale"), cut_off.handled)
 
     async def test_an_exclusive_user_goes_on_after_a_lapse_without_a_rival(self) -> None:
-        wire, name = await self.relay(), unique("user")
+        wire = await self.relay()
+        name = unique("user")
         app = self.app(wire.url, lease=await self.shortest_lease())
         browser = await self.user(app, name, policy="newest_wins")
         wire.hold()

@@ -75,7 +75,8 @@ class TokenTest(ClusterTest):
 
 class SocketIo(TokenTest, ManagerTest):
     async def test_a_published_message_is_dropped_and_reported(self) -> None:
-        app, room = self.app(self.api), unique("t:room")
+        app = self.app(self.api)
+        room = unique("t:room")
         browser = await self.browser(app.port)
         await app.enter(browser, room)
         await self.publish(room)

@@ -40,13 +40,16 @@ class BanResult(Ban):
 
 def logout(user: UserId, options: LogoutOptions) -> Call[Logout]:
     check(options, LogoutOptions)
+
     body = present({name: _time(name, options.get(name)) for name in ("issued_before", "until")})
     return change("POST", f"/v1/users/{user_segment(user)}/logout", body, lambda one: decode(Logout, one), options)
 
 
 def ban(user: UserId, options: BanOptions) -> Call[BanResult]:
     check(options, BanOptions)
-    until, timeout_ms = _time("until", options.get("until")), milliseconds(options.get("timeout"))
+
+    until = _time("until", options.get("until"))
+    timeout_ms = milliseconds(options.get("timeout"))
     body = present({"until": until, "reason": options.get("reason"), "timeout_ms": timeout_ms})
     return change("PUT", f"/v1/bans/{user_segment(user)}", body, lambda one: decode(BanResult, one), options)
 
@@ -72,6 +75,7 @@ def _time(name: str, value: object) -> str | None:
         return value
     if not isinstance(value, datetime):
         raise TypeError(f"{name}: expected a datetime, or a time in RFC 3339, not {type(value).__name__}")
+
     # Programs make such values in local time and in UTC, so either guess could be hours off.
     if value.utcoffset() is None:
         raise ValueError(f"{name}: the datetime needs a time zone, as in datetime.now(UTC)")

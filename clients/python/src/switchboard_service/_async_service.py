@@ -140,7 +140,8 @@ class AsyncService:
 
     async def members(self, topic: str, **options: Unpack[ReadOptions]) -> Members:
         """Lists all subscribers of a topic. Each page of 1,000 has its own deadline."""
-        found, cursor = Members(), None
+        found = Members()
+        cursor = None
         while cursor := await self._transport.run(_lookups.members_page(topic, cursor, found, options)):
             pass
         return found
@@ -171,7 +172,8 @@ class AsyncService:
 
     async def bans(self, **options: Unpack[BanListOptions]) -> list[Ban]:
         """Lists all bans in the order of their users. Each page of 1,000 has its own deadline."""
-        found, cursor = list[Ban](), None
+        found = list[Ban]()
+        cursor = None
         while cursor := await self._transport.run(_access.bans_page(cursor, found, options)):
             pass
         return found

@@ -7,7 +7,7 @@ the process has answered `"applied":"no"` for a cause that another process may n
 import math
 import time
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import httpx
 
@@ -18,8 +18,11 @@ from ._options import ConnectionCallOptions, UserCallOptions, check
 from ._reading import UNREADABLE
 from ._users import UserId, user_segment
 
-TIMEOUT, SECONDS_MAX = 30.0, 300.0
-"""Default of `timeout`, and maximum of `timeout` and `wait`, as in the API."""
+TIMEOUT = 30.0
+"""Default of `timeout`, as in the API."""
+
+SECONDS_MAX = 300.0
+"""Maximum of `timeout` and `wait`, as in the API."""
 
 GRACE = 5.0
 """Time for a process to read the directory and to respond, beyond the wait and the timeout."""
@@ -30,7 +33,7 @@ REFUSALS = (301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 414, 415
 NO_ROUTE = "there is no route"
 """Start of the message with which all releases without calls answer these routes."""
 
-Remedy = Literal["none", "elsewhere", "later"]
+RetryScope = Literal["none", "elsewhere", "later"]
 """Further attempts that can mend a failure. `elsewhere`: one at each other process. `later`: also
 further rounds, until the deadline."""
 
@@ -105,22 +108,31 @@ class CallUnknown:
 CallResult = CallReply | CallError | CallNotSent | CallUnknown
 
 
+class _UnsentAttempt(NamedTuple):
+    result: CallNotSent
+    retry: RetryScope
+
+
 class ClientCall:
     """Attempts of one call: each process in turn, then a pause, until the deadline."""
 
     def __init__(self, cluster: Cluster, path: str, event: str, data: object, options: UserCallOptions) -> None:
-        self._cluster, self._path = cluster, path
+        self._cluster = cluster
+        self._path = path
         self._wait = _seconds("wait", options.get("wait"), default=0, least=0)
         self._timeout = _seconds("timeout", options.get("timeout"), default=TIMEOUT, least=0.001)
-        terms = present({"devices": listed(options.get("devices")), "timeout_ms": round(self._timeout * 1000)})
+
+        option_fields = present({"devices": listed(options.get("devices")), "timeout_ms": round(self._timeout * 1000)})
         # The application may change `data` between two attempts.
-        self._fields = encode({"event": event, "data": data, **terms}, cluster.encoder).removeprefix(b"{")
+        self._fields = encode({"event": event, "data": data, **option_fields}, cluster.encoder).removeprefix(b"{")
+
         self._wait_end = time.monotonic() + self._wait
         deadlines = options.get("deadline"), cluster.deadline, DEADLINE
         self._end = self._wait_end + next(deadline for deadline in deadlines if deadline is not None)
+
         self._turn = cluster.in_turn()
         self._rounds = 0
-        self._latest: dict[str, tuple[CallNotSent, Remedy]] = {}
+        self._latest: dict[str, _UnsentAttempt] = {}
         """Latest attempt at each process. None of them has reached a client."""
 
     def request(self) -> httpx.Request:
@@ -134,32 +146,44 @@ class ClientCall:
         """Takes the answer or the `SwitchboardError` of an attempt. Returns the result of the call,
         or the pause before the next attempt. Raises the error if the request itself is refused."""
         endpoint = self._turn.pop(0)
-        result, remedy = _of_failure(answer) if isinstance(answer, SwitchboardError) else (_of_answer(answer), "none")
-        if remedy != "none" or (isinstance(result, CallUnknown) and result.reason == "no_response"):
+        if isinstance(answer, SwitchboardError):
+            result, retry = _of_failure(answer)
+        else:
+            result = _of_answer(answer)
+            retry = "none"
+
+        if retry != "none" or (isinstance(result, CallUnknown) and result.reason == "no_response"):
             self._cluster.avoid(endpoint)
-        if remedy == "none" or not isinstance(result, CallNotSent):
+        if retry == "none" or not isinstance(result, CallNotSent):
             return result
-        self._latest[endpoint.url] = result, remedy
+
+        self._latest[endpoint.url] = _UnsentAttempt(result, retry)
         pause = 0.0 if self._turn else self._pause()
         if not time.monotonic() + pause < self._end:
             return self._summary()
+
         if not self._turn:
-            self._turn, self._rounds = self._cluster.in_turn(), self._rounds + 1
+            self._turn = self._cluster.in_turn()
+            self._rounds = self._rounds + 1
         return pause
 
     def _pause(self) -> float:
         """Pause before the next round; infinite if that round would be of no use."""
-        results, remedies = zip(*self._latest.values(), strict=True)
+        results = [attempt.result for attempt in self._latest.values()]
+        may_succeed_later = any(attempt.retry == "later" for attempt in self._latest.values())
+
         # The wait for an unreachable gateway is that of `wait`, which is over.
-        if "later" not in remedies or any(result.reason == "unreachable" for result in results):
+        if not may_succeed_later or any(result.reason == "unreachable" for result in results):
             return math.inf
         return float(max(backoff(self._rounds), *(result.error.retry_after or 0 for result in results)))
 
     def _summary(self) -> CallNotSent:
         """Result with the reason of a process that has responded, and the messages of all."""
-        results = [result for result, _ in self._latest.values()]
-        chosen = ([result for result in results if result.error.status] or results)[-1]
-        message = "; ".join(f"{url}: {result.error}" for url, (result, _) in self._latest.items())
+        results = [attempt.result for attempt in self._latest.values()]
+        responded = [result for result in results if result.error.status]
+        chosen = (responded or results)[-1]
+
+        message = "; ".join(f"{url}: {attempt.result.error}" for url, attempt in self._latest.items())
         return CallNotSent(chosen.reason, _restated(chosen.error, chosen.error.code, message))
 
 
@@ -185,9 +209,13 @@ def _of_answer(answer: Any) -> CallResult:
         return CallUnknown("no_response", SwitchboardError("unknown", "a response that is not from Switchboard"))
 
 
-def _of_failure(error: SwitchboardError) -> tuple[CallResult, Remedy]:
-    code, body, reason = error.code, error.body, error.body.get("reason")
-    applied, unknown = body.get("error", {}).get("applied"), _restated(error, "unknown", str(error))
+def _of_failure(error: SwitchboardError) -> tuple[CallResult, RetryScope]:
+    code = error.code
+    body = error.body
+    reason = error.body.get("reason")
+    applied = body.get("error", {}).get("applied")
+    unknown = _restated(error, "unknown", str(error))
+
     if error.status is None:
         # Without a response, only a request that had no connection is `unavailable`.
         if code == "unavailable":
@@ -199,18 +227,19 @@ def _of_failure(error: SwitchboardError) -> tuple[CallResult, Remedy]:
     elif applied == "no" and (reason or code == "unavailable"):
         found = [Candidate(one["connection"], one["device"]) for one in body.get("connections", [])]
         named: Any = reason or ("rate_limited" if error.status == 429 else "unavailable")
-        return CallNotSent(named, error, found), _remedy_of(body)
+        return CallNotSent(named, error, found), _retry_scope_of(body)
     elif error.status == 429:
         return CallNotSent("rate_limited", error), "none"
     elif code == "not_found" and str(error).startswith(NO_ROUTE):
         return CallNotSent("no_calls", _restated(error, code, "the server knows no calls; upgrade it")), "elsewhere"
     elif error.status in REFUSALS:
         raise error
+
     return CallUnknown("no_response", unknown), "none"
 
 
-def _remedy_of(refusal: Json) -> Remedy:
-    """Remedy for a response with `"applied":"no"`."""
+def _retry_scope_of(refusal: Json) -> RetryScope:
+    """Further attempts after a response with `"applied":"no"`."""
     match refusal.get("reason"):
         case "unreachable":
             return "elsewhere"

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, Protocol, TypedDict, TypeVar
 
-from ._trouble import log
+from ._reporting import log
 
 T = TypeVar("T")
 
@@ -77,7 +77,9 @@ class Background:
         async def call() -> None:
             await getattr(client, method)(*arguments)
 
-        return self.start(call()) if hasattr(client, method) else None
+        if not hasattr(client, method):
+            return None
+        return self.start(call())
 
     def _finished(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)

@@ -47,15 +47,15 @@ def subscription(
     check(options, CallOptions)
 
     def read(answer: Json) -> Subscription:
-        return decode(
-            Subscription, answer, refused=[decode(SubscriptionRefusal, one) for one in answer.get("refused", [])]
-        )
+        refused = [decode(SubscriptionRefusal, one) for one in answer.get("refused", [])]
+        return decode(Subscription, answer, refused=refused)
 
     return change("POST", f"/v1/users/{user_segment(user)}/{verb}", {"topics": listed(topics)}, read, options)
 
 
 def disconnect(user: UserId, options: DisconnectOptions) -> Call[Disconnection]:
     check(options, DisconnectOptions)
+
     body = {
         "code": options.get("code"),
         "reason": options.get("reason"),

@@ -22,7 +22,8 @@ MessageHandler = Callable[[Message], object]
 
 class Deliveries:
     def __init__(self, session: Session, on_message: MessageHandler | None) -> None:
-        self._session, self._on_message = session, on_message
+        self._session = session
+        self._on_message = on_message
         self._writes = Writes(session)
         self.on_envelope: Callable[[Json], Answer | Json] | None = None
         """Receiver of all pushes to the session of a relay."""
@@ -44,14 +45,15 @@ class Deliveries:
             case "topic" | "topics" | "all":
                 return self._broadcast(body)
             case "session":
-                return known(self._to_process(body))
+                return immediate(self._to_process(body))
             case "call":
                 return self._take_call(body)
             case "release":
                 self._session.release(body)
             case "missed":
                 self.tell_missed(body)
-        return known({"results": []})
+
+        return immediate({"results": []})
 
     async def _take_call(self, call: Json) -> Json:
         registration = self._session.find(call["connection"])
@@ -61,11 +63,14 @@ class Deliveries:
             return {"call": {"status": "fenced"}}
         if code := call.get("data_error"):
             return {"call": {"status": "answered", "error": {"code": code, "message": UNREADABLE}}}
+
         return {"call": await self._session.calls.pass_on(call, registration.serial, registration._client)}
 
     def _broadcast(self, push: Json) -> Answer:
-        excepted, devices = set(map(self._session.find, push.get("except", []))), push.get("devices")
+        excepted = set(map(self._session.find, push.get("except", [])))
+        devices = push.get("devices")
         served_elsewhere = set(push.get("except_topics", []))
+
         meant = [
             (one, topic)
             for one, topic in self._audience(push).items()
@@ -73,6 +78,7 @@ class Deliveries:
             and (not devices or one._fields.get("device", "") in devices)
             and served_elsewhere.isdisjoint(one._topics)
         ]
+
         targets = [target for target in meant if target[0] not in excepted]
         return self._writes.start(push, targets, partial(_counted, len(meant) - len(targets)))
 
@@ -80,8 +86,10 @@ class Deliveries:
         """Sockets that a broadcast or a notice means, each with the first of its topics."""
         if body.get("all"):
             return dict.fromkeys(list(self._session.sockets.values()))
+
         audience: dict[Registration, str | None] = {}
-        for topic in [body["topic"]] if "topic" in body else body.get("topics", []):
+        topics = [body["topic"]] if "topic" in body else body.get("topics", [])
+        for topic in topics:
             for registration in self._session.topics.members(topic):
                 audience.setdefault(registration, topic)
         return audience
@@ -93,8 +101,9 @@ class Deliveries:
 
     def _to_process(self, push: Json) -> Json:
         can_handle = self._on_message is not None and "data_error" not in push
-        is_taken = can_handle and self._writes.to_process(push, self._handle)
-        return {"delivered": 1} if is_taken else {"delivered": 0, "failed": 1}
+        if can_handle and self._writes.to_process(push, self._handle):
+            return {"delivered": 1}
+        return {"delivered": 0, "failed": 1}
 
     async def _handle(self, message: Message) -> Json:
         if self._on_message and inspect.isawaitable(result := self._on_message(message)):
@@ -102,7 +111,7 @@ class Deliveries:
         return {}
 
 
-async def known(answer: Json) -> Json:
+async def immediate(answer: Json) -> Json:
     return answer
 
 

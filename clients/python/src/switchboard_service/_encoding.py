@@ -28,6 +28,7 @@ def segment(name: str) -> str:
     # Without its name, a path would be that of another route.
     if not name:
         raise ValueError("a name is missing or empty")
+
     # httpx would resolve these segments.
     return name.replace(".", "%2E") if name in (".", "..") else quote(name, safe="")
 
@@ -87,6 +88,7 @@ def _replacement(encoder: Encoder | None, value: Any) -> object:
             # An encoder may also return a value that it does not know.
             if (replacement := encoder(value)) is not value:
                 return replacement
+
     match value:
         case date() | time():
             return value.isoformat()
@@ -94,6 +96,7 @@ def _replacement(encoder: Encoder | None, value: Any) -> object:
             return str(value)
         case Enum():
             return value.value
+
     # Pydantic is known by its method, so it needs no import. FastAPI also writes the aliases.
     if hasattr(type(value), "model_dump"):
         return value.model_dump(mode="json", by_alias=True)

@@ -10,7 +10,7 @@ from ._encoding import Json
 EXCERPT_MAX = 200
 """Maximum length of a foreign response in a message, in characters."""
 
-PASSING = ("unavailable", "timeout", "rate_limited")
+TRANSIENT_CODES = ("unavailable", "timeout", "rate_limited")
 """Codes with which a process fails any request for now."""
 
 FOREIGN_CODES = {401: "unauthorized", 403: "forbidden", 404: "not_found", 413: "too_large", 429: "rate_limited"}
@@ -68,9 +68,16 @@ def error_of(
     body: Json, changes: bool, status: int | None = None, retry_after: float | None = None
 ) -> SwitchboardError:
     """Error in the format of the API. `changes` says whether the request can have an effect."""
-    code, applied = body["error"]["code"], body["error"].get("applied")
+    code = body["error"]["code"]
+    applied = body["error"].get("applied")
     may_have_applied = applied == "unknown" if applied else changes and code == "timeout"
-    own_code = "unknown" if may_have_applied else "unavailable" if code in PASSING else code
+
+    if may_have_applied:
+        own_code = "unknown"
+    elif code in TRANSIENT_CODES:
+        own_code = "unavailable"
+    else:
+        own_code = code
     return SwitchboardError(own_code, body["error"].get("message", code), status, retry_after, body)
 
 
@@ -92,6 +99,7 @@ def _error_body(response: httpx.Response) -> Json:
         body: Json = response.json()
         if isinstance(body["error"]["code"], str):
             return body
+
     status = response.status_code
     # A proxy that answers 5xx may have passed the request on.
     code = FOREIGN_CODES.get(status, "timeout" if status >= 500 else "bad_request")

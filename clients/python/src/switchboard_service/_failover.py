@@ -13,14 +13,20 @@ from ._encoding import Encoder, present
 from ._errors import SwitchboardError, is_transient
 from ._gathering import Item
 
-DEADLINE, ATTEMPT = 10.0, 4.0
-"""Default time for all attempts of a call, and for one, in seconds."""
+DEADLINE = 10.0
+"""Default time for all attempts of a call, in seconds."""
+
+ATTEMPT = 4.0
+"""Default time for one attempt, in seconds."""
 
 PUSH_DEADLINE = 20.0
 """Default time for all attempts of a push. It outlasts a planned restart of the message store."""
 
-PAUSE_FIRST, PAUSE_MAX = 0.05, 2.0
-"""First and longest pause after all processes have failed, in seconds."""
+PAUSE_FIRST = 0.05
+"""First pause after all processes have failed, in seconds."""
+
+PAUSE_MAX = 2.0
+"""Longest such pause, in seconds."""
 
 SILENCE_MAX = 20.0
 """Maximum silence of a stream, which has a line at least every 10 s."""
@@ -68,6 +74,7 @@ class Endpoint:
         url = httpx.URL(address)
         if url.scheme not in ("http", "https"):
             raise ValueError("apis: each begins with http:// or https://")
+
         if url.userinfo:
             credentials = base64.b64encode(f"{url.username}:{url.password}".encode())
             headers = {**headers, "Authorization": b"Basic " + credentials}
@@ -98,11 +105,14 @@ class Cluster:
         # `X-API-Key` leaves `Authorization` to the credentials of a proxy in the URL.
         texts = {"Content-Type": "application/json", "X-API-Key": key.strip() if key else None, "Switchboard-App": app}
         headers = {name: header_value(name, text) for name, text in present(texts).items()}
+
         addresses = map(str.strip, apis.split(",") if isinstance(apis, str) else apis)
         self._endpoints = [Endpoint.parse(address, headers) for address in addresses if address]
         if not self._endpoints:
             raise ValueError("apis: at least one URL is needed")
-        self.deadline, self.attempt = deadline, attempt
+
+        self.deadline = deadline
+        self.attempt = attempt
         self.encoder = encoder
         """Encoder for the data of pushes and calls."""
         self._preferred = 0
@@ -128,12 +138,15 @@ class Attempts:
     def __init__(self, cluster: Cluster, call: Call[Any]) -> None:
         self.lost = False
         """Whether an attempt may have taken effect."""
-        self._cluster, self._call = cluster, call
+        self._cluster = cluster
+        self._call = call
+
         deadlines = call.deadline, cluster.deadline, PUSH_DEADLINE if call.is_push else DEADLINE
         deadline = next(deadline for deadline in deadlines if deadline is not None)
         self._end = time.monotonic() + call.wait + deadline
         self.first_within = min(deadline, cluster.attempt) + call.wait
         """Time for the first attempt."""
+
         self._turn = cluster.in_turn()
         self._rounds = 0
         self._retry_after = 0.0
@@ -160,18 +173,24 @@ class Attempts:
         if not is_transient(error):
             # After a lost response, not even `offline` proves that the request had no effect.
             raise self._summary() if self.lost else error
+
         self._cluster.avoid(endpoint)
         self.lost |= error.code == "unknown"
         self._retry_after = max(self._retry_after, error.retry_after or 0)
+
         pause = 0 if self._turn else max(backoff(self._rounds), self._retry_after)
         if time.monotonic() + pause >= self._end:
             raise self._summary()
+
         if not self._turn:
-            self._turn, self._rounds, self._retry_after = self._cluster.in_turn(), self._rounds + 1, 0
+            self._turn = self._cluster.in_turn()
+            self._rounds = self._rounds + 1
+            self._retry_after = 0
         return pause
 
     def _summary(self) -> SwitchboardError:
-        reasons, retry_after = "; ".join(self._reasons.values()), self._retry_after or None
+        reasons = "; ".join(self._reasons.values())
+        retry_after = self._retry_after or None
         if self.lost:
             return SwitchboardError("unknown", f"{reasons}; the request may have taken effect", retry_after=retry_after)
         return SwitchboardError("unavailable", reasons, retry_after=retry_after)
@@ -185,5 +204,6 @@ def backoff(failures: int) -> float:
 def header_value(name: str, text: str) -> bytes:
     if any(character < " " or character == "\x7f" for character in text):
         raise ValueError(f"{name}: control characters are not allowed")
+
     # HTTP ignores spaces around a value, and httpx refuses them.
     return text.encode().strip(b" ")

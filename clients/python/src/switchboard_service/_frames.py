@@ -30,9 +30,13 @@ def result(seq: int, body: Json, bytes_max: int) -> bytes:
         text = encode(body)
     except (TypeError, ValueError, RecursionError):
         text = encode(_without_invalid_replies(body))
+
     if len(text) + ENVELOPE_BYTES > bytes_max:
         text = encode(_without_replies(read_json(text), f"the answer has {len(text)} bytes; at most {bytes_max}"))
-    return b'{"type":"result","re":%d,"body":%s}' % (seq, text if len(text) + ENVELOPE_BYTES <= bytes_max else b"{}")
+
+    if len(text) + ENVELOPE_BYTES > bytes_max:
+        text = b"{}"
+    return b'{"type":"result","re":%d,"body":%s}' % (seq, text)
 
 
 def parse(message: bytes, is_binary: bool) -> Json:
@@ -40,10 +44,13 @@ def parse(message: bytes, is_binary: bool) -> Json:
     end = 4 + int.from_bytes(message[:4]) if is_binary else len(message)
     text = message[4:end] if is_binary else message
     frame: Json = read_json(text)
+
     if frame.get("type") == "deliver":
         encoded = frame["body"].pop("data_b64", None)
-        if is_binary or encoded is not None:
-            frame["body"]["data"] = message[end:] if is_binary else base64.b64decode(encoded)
+        if is_binary:
+            frame["body"]["data"] = message[end:]
+        elif encoded is not None:
+            frame["body"]["data"] = base64.b64decode(encoded)
     return frame
 
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Generator, Hashable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Generic, Literal, TypeVar
+from typing import Generic, Literal, NamedTuple, TypeVar
 
 from ._encoding import Json, encode
 from ._errors import SwitchboardError, error_of, is_transient
@@ -25,8 +25,11 @@ HOLD = 0.005
 BUSY_CALLS = 2
 """Calls in flight from which later ones wait. Two callers never wait for each other."""
 
-ITEMS_MAX, ITEM_BYTES_MAX = 100, 8192
-"""Limits of a request. Their product is below 1 MiB, the default body limit of nginx."""
+ITEMS_MAX = 100
+"""Maximum number of pushes in a request."""
+
+ITEM_BYTES_MAX = 8192
+"""Maximum size of each. A full request is below 1 MiB, the default body limit of nginx."""
 
 TIMEOUT_MS = 2000
 """Default `timeout_ms` of the API, and the longest time that a push may make others wait."""
@@ -42,7 +45,7 @@ RETRY_AFTER = 1.0
 
 Receiver = tuple[Literal["user", "connection", "topic"], str]
 
-Sender = Generator[None, None, None]
+BatchSender = Generator[None, None, None]
 """Blocking request of a batch, which pauses after each part of its response."""
 
 Event = TypeVar("Event", threading.Event, asyncio.Event)
@@ -65,17 +68,28 @@ class Item:
 
 def item_of(receiver: Receiver, fields: Json, body: bytes, query: str, key: bytes) -> Item | None:
     """Item for a push, unless the push needs a request of its own."""
-    (kind, name), store = receiver, fields.get("store")
-    ack, timeout_ms = fields.get("ack", "written"), fields.get("timeout_ms", TIMEOUT_MS)
+    kind, name = receiver
+    store = fields.get("store")
+    ack = fields.get("ack", "written")
+    timeout_ms = fields.get("timeout_ms", TIMEOUT_MS)
     is_quick = ack in ("written", "none") and timeout_ms <= TIMEOUT_MS and not fields.get("rate_per_s")
     if not is_quick or not isinstance(name, str):
         return None
+
     head = encode({kind: name, "idempotency_key": key.decode()})
     if len(head) + len(body) > ITEM_BYTES_MAX:
         return None
+
     # A request waits for the store if one of its pushes does. Without `store`, the rule of a topic
     # decides that, and only the cluster knows the rules.
-    receivers = "users" if kind != "topic" else "topics" if isinstance(store, bool) else receiver
+    receivers: str | Receiver
+    if kind != "topic":
+        receivers = "users"
+    elif isinstance(store, bool):
+        receivers = "topics"
+    else:
+        receivers = receiver
+
     group = ack, timeout_ms, store is True, query, receivers
     return Item(head[:-1] + b"," + body[1:], query, timeout_ms / 1000, group)
 
@@ -86,7 +100,7 @@ class Batch(Generic[Event]):
 
     url: str
     query: str
-    lane: Hashable
+    key: Hashable
     """Equal for batches whose calls may share a request."""
     ends_at: float
     due: Event
@@ -107,7 +121,7 @@ class Batch(Generic[Event]):
     """Whether the process has refused the request as malformed."""
     task: asyncio.Task[None] | None = None
     """With asyncio: sender of the request, which outlives the cancellation of single calls."""
-    sender: Sender | None = None
+    sender: BatchSender | None = None
     """With threads: the request, while no thread works on it. Any waiting call continues it."""
 
     def left(self) -> float:
@@ -145,6 +159,11 @@ class Batch(Generic[Event]):
         return body
 
 
+class _LoweredLimit(NamedTuple):
+    items_max: int
+    until: float
+
+
 class Gatherer(Generic[Event]):
     """Batches of one process or event loop. A child makes its own, so no fork copies a taken lock
     into use."""
@@ -155,8 +174,8 @@ class Gatherer(Generic[Event]):
         self._lock = threading.RLock()
         self._open: dict[Hashable, Batch[Event]] = {}
         self._started: dict[Hashable, list[Batch[Event]]] = {}
-        self._lowered: dict[str, tuple[int, float]] = {}
-        """Limit of items, and its end, for each URL that has refused a request."""
+        self._lowered: dict[str, _LoweredLimit] = {}
+        """Limit for each URL that has refused a request."""
 
     def takes(self, url: str, item: Item, within: float) -> bool:
         return within >= item.timeout + MARGIN and self._items_max(url) > 1
@@ -165,14 +184,16 @@ class Gatherer(Generic[Event]):
     def join(self, url: str, item: Item, within: float) -> Iterator[tuple[Batch[Event], bool]]:
         """Membership of a call in a batch. The flag says that this call has opened the batch, and
         has to start it."""
-        lane = url, within, item.group
+        key = url, within, item.group
         with self._lock:
-            if is_first := lane not in self._open:
-                self._open[lane] = Batch(url, item.query, lane, time.monotonic() + within, self._event(), self._event())
-            batch = self._open[lane]
+            if is_first := key not in self._open:
+                self._open[key] = Batch(url, item.query, key, time.monotonic() + within, self._event(), self._event())
+
+            batch = self._open[key]
             batch.items.append(item)
             if not batch.items.has_room(waiting_max=self._items_max(url)):
                 self._close(batch)
+
         try:
             yield batch, is_first
         except SwitchboardError as error:
@@ -187,7 +208,7 @@ class Gatherer(Generic[Event]):
         """Time for which the requests in flight still hold a batch back."""
         since = time.monotonic() - HOLD
         with self._lock:
-            recent = [other for other in self._started.get(batch.lane, ()) if other.started_at > since]
+            recent = [other for other in self._started.get(batch.key, ()) if other.started_at > since]
             is_busy = sum(len(other.items) for other in recent) >= BUSY_CALLS
         return max(other.started_at for other in recent) - since if is_busy else 0
 
@@ -198,21 +219,25 @@ class Gatherer(Generic[Event]):
             batch.started_at = time.monotonic()
             batch.sent = batch.items.take_batch()
             if batch.sent:
-                self._started.setdefault(batch.lane, []).append(batch)
+                self._started.setdefault(batch.key, []).append(batch)
             if len(batch.sent) < 2:
                 return None
+
             # This failure stays if the sender is interrupted, or the response lacks results.
             batch.failure = SwitchboardError("unknown", "no response to a gathered request")
+
         return b'{"independent":[' + b",".join(item.text for item in batch.sent) + b"]}"
 
     def failed(self, batch: Batch[Event], error: SwitchboardError) -> None:
         if is_transient(error):
             batch.failure = error
             return
+
         # Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
         items_max = min(self._items_max(batch.url), len(batch.sent) // 2 if error.status == 413 else 1)
-        self._lowered[batch.url] = items_max, time.monotonic() + REFUSAL
-        batch.failure, batch.is_malformed = None, error.status == 400
+        self._lowered[batch.url] = _LoweredLimit(items_max, time.monotonic() + REFUSAL)
+        batch.failure = None
+        batch.is_malformed = error.status == 400
 
     def finish(self, batch: Batch[Event]) -> None:
         """Wakes the calls of a batch, also if its sender was interrupted before the start."""
@@ -244,12 +269,12 @@ class Gatherer(Generic[Event]):
         return True
 
     def _items_max(self, url: str) -> int:
-        items_max, until = self._lowered.get(url, (ITEMS_MAX, 0))
-        return items_max if time.monotonic() < until else ITEMS_MAX
+        lowered = self._lowered.get(url)
+        return lowered.items_max if lowered and time.monotonic() < lowered.until else ITEMS_MAX
 
     def _close(self, batch: Batch[Event]) -> None:
-        if self._open.get(batch.lane) is batch:
-            del self._open[batch.lane]
+        if self._open.get(batch.key) is batch:
+            del self._open[batch.key]
             batch.due.set()
 
     def _leave(self, batch: Batch[Event], item: Item) -> None:
@@ -257,11 +282,13 @@ class Gatherer(Generic[Event]):
             batch.items.discard(item)
             if batch.items:
                 return
+
             self._close(batch)
-            if others := [other for other in self._started.pop(batch.lane, ()) if other is not batch]:
-                self._started[batch.lane] = others
-            if (waiting := self._open.get(batch.lane)) and not self.hold(waiting):
+            if others := [other for other in self._started.pop(batch.key, ()) if other is not batch]:
+                self._started[batch.key] = others
+            if (waiting := self._open.get(batch.key)) and not self.hold(waiting):
                 waiting.due.set()
+
         if batch.task:
             batch.task.cancel()
         if batch.sender:

@@ -6,34 +6,41 @@ import time
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
 from ._failover import Call
+from ._reporting import cause_of, log
 from ._session import RETRY, Session
 from ._transport import AsyncTransport
-from ._trouble import cause_of, log
 
 
 class HttpLink:
     def __init__(self, session: Session, transport: AsyncTransport, identity: Json) -> None:
-        self._session, self._transport, self._identity = session, transport, identity
+        self._session = session
+        self._transport = transport
+        self._identity = identity
 
     async def run(self) -> None:
         """Holds the session until it is closing, and then ends it."""
-        session, cluster = self._session, self._transport.cluster
+        session = self._session
+        cluster = self._transport.cluster
+
         while not session.is_closing:
             endpoint = cluster.preferred
             try:
                 await self._sync()
                 await session.idle()
             except Exception as error:
-                session.trouble.report(cause_of(error), f"{endpoint.url}: {error}")
+                session.reporter.report(cause_of(error), f"{endpoint.url}: {error}")
                 cluster.avoid(endpoint)
                 await asyncio.sleep(RETRY)
+
         await end_session(session, self._transport)
 
     async def _sync(self) -> None:
         request = self._session.next_request()
         body = present({**self._identity, "session": self._session.id, **request})
+
         sent = time.monotonic()
-        self._session.renew(await self._transport.attempt(_call("POST", "/v1/sessions:sync", body)), sent, request)
+        answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body))
+        self._session.renew(answer, sent, request)
         self._session.note_recovery()
 
 

@@ -26,6 +26,7 @@ class MessageRule:
 
 def put(name: str, options: MessageRuleOptions) -> Call[MessageRule]:
     check(options, MessageRuleOptions)
+
     age = options.get("age")
     body = {
         "topics": listed(options.get("topics")),

@@ -45,9 +45,12 @@ class Reader:
 
     def __init__(self, kind: Kind, name: str, options: RangeOptions) -> None:
         check(options, RangeOptions)
-        since, limit = options.get("since"), options.get("limit")
+        since = options.get("since")
+        limit = options.get("limit")
         last = None if since else options.get("last")
-        self._path, self._deadline = _path(kind, name), options.get("deadline")
+
+        self._path = _path(kind, name)
+        self._deadline = options.get("deadline")
         self._start: Json = {"since": since, "last": last}
         self._wanted = min(sys.maxsize if limit is None else limit, last or sys.maxsize)
         self._messages: list[StoredMessage] = []
@@ -62,6 +65,7 @@ class Reader:
         self._messages.extend(map(_message, page["messages"]))
         self._recovered &= page["recovered"]
         self._start = {"since": page["position"]}
+
         if page["more"] and len(self._messages) < self._wanted:
             return None
         return Messages(self._messages, page["position"], page["more"], self._recovered)

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from ._clients import Client
 from ._encoding import Encoder, Json, plain_payload, present
 from ._errors import HandlerError
-from ._trouble import log
+from ._reporting import log
 
 PER_SOCKET_MAX = 512
 """Maximum open calls of one socket, as in the gateways of Switchboard."""
@@ -52,7 +52,8 @@ class OpenCalls:
     """Open calls of one server."""
 
     def __init__(self, most: int, encoder: Encoder | None) -> None:
-        self._most, self._encoder = most, encoder
+        self._most = most
+        self._encoder = encoder
         self._all: set[_OpenCall] = set()
         self._by_serial: dict[int, set[_OpenCall]] = {}
 
@@ -63,12 +64,15 @@ class OpenCalls:
             return {"status": "unsupported"}
         if len(self._all) >= self._most or len(self._by_serial.get(serial, ())) >= PER_SOCKET_MAX:
             return {"status": "busy"}
+
         call = IncomingCall(
             fields["id"], fields["event"], fields["data"], fields["timeout_ms"] / 1000, fields["granted"]
         )
-        entry, of_socket = _OpenCall(call.timeout), self._by_serial.setdefault(serial, set())
+        entry = _OpenCall(call.timeout)
+        of_socket = self._by_serial.setdefault(serial, set())
         self._all.add(entry)
         of_socket.add(entry)
+
         try:
             with contextlib.suppress(TimeoutError):
                 async with entry.limit:
@@ -84,7 +88,8 @@ class OpenCalls:
 
     def disconnect(self, serial: int | None = None) -> None:
         """Ends the calls of one socket or of all, from any thread."""
-        for entry in (self._all if serial is None else self._by_serial.get(serial, set())).copy():
+        entries = self._all if serial is None else self._by_serial.get(serial, set())
+        for entry in entries.copy():
             if not entry.loop.is_closed():
                 entry.loop.call_soon_threadsafe(entry.disconnect)
 
@@ -93,9 +98,8 @@ async def _answer(client: Any, call: IncomingCall, encoder: Encoder | None) -> J
     try:
         return _answered({"reply": await client.answer_call(call)}, encoder)
     except HandlerError as error:
-        return _answered(
-            {"error": present({"code": error.code, "message": error.message, "data": error.data})}, encoder
-        )
+        fields = present({"code": error.code, "message": error.message, "data": error.data})
+        return _answered({"error": fields}, encoder)
     except asyncio.CancelledError:
         # Only a future that the application has cancelled leaves this task running.
         if (task := asyncio.current_task()) is None or task.cancelling():

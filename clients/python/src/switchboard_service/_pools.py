@@ -16,8 +16,8 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 import httpx
 
+from ._call_connections import AsyncCallConnections, CallConnections
 from ._gathering import Gatherer
-from ._lanes import AsyncLanes, Lanes
 
 IDLE_LOOPS_MAX = 16
 """Event loops that keep their connections while they neither run nor have been closed."""
@@ -102,39 +102,54 @@ class Pools(_PerProcess[Pool]):
 
     def _make(self, tls: ssl.SSLContext) -> Pool:
         _import_now(LATE_IMPORTS)
-        calls = httpx.Client(transport=Lanes(lambda: httpx.HTTPTransport(**_settings(tls))), trust_env=False)
+        calls = httpx.Client(transport=CallConnections(lambda: httpx.HTTPTransport(**_settings(tls))), trust_env=False)
         return Pool(httpx.Client(**_settings(tls)), Gatherer(threading.Event), calls)
 
     def current(self) -> Pool:
         return self._own()
 
 
-_OfLoops = dict[asyncio.AbstractEventLoop, tuple[AsyncPool, AsyncGenerator[None, None]]]
+class _LoopPool(NamedTuple):
+    pool: AsyncPool
+    lifetime: AsyncGenerator[None, None]
 
 
-class AsyncPools(_PerProcess[tuple[ssl.SSLContext, _OfLoops]]):
+_OfLoops = dict[asyncio.AbstractEventLoop, _LoopPool]
+
+
+class _ProcessPools(NamedTuple):
+    tls: ssl.SSLContext
+    by_loop: _OfLoops
+
+
+class AsyncPools(_PerProcess[_ProcessPools]):
     """Connections of each event loop. They are closed when `asyncio.run` ends."""
 
-    def _make(self, tls: ssl.SSLContext) -> tuple[ssl.SSLContext, _OfLoops]:
+    def _make(self, tls: ssl.SSLContext) -> _ProcessPools:
         _import_now([*LATE_IMPORTS, *LATE_ASYNC_IMPORTS, "sniffio"])
         # Without this entry, httpcore searches for the absent module again in every request.
         sys.modules.setdefault("sniffio", None)  # type: ignore[arg-type]
-        return tls, {}
+        return _ProcessPools(tls, {})
 
     def tls(self) -> ssl.SSLContext:
-        return self._own()[0]
+        return self._own().tls
 
     async def current(self) -> AsyncPool:
-        (tls, pools), loop = self._own(), asyncio.get_running_loop()
+        tls, pools = self._own()
+        loop = asyncio.get_running_loop()
         if known := pools.get(loop):
-            return known[0]
+            return known.pool
+
         _forget_ended(pools)
+
         connections = httpx.AsyncHTTPTransport(**_settings(tls))
-        lanes = AsyncLanes(lambda: httpx.AsyncHTTPTransport(**_settings(tls)))
-        client, calls = (httpx.AsyncClient(transport=one, trust_env=False) for one in (connections, lanes))
+        call_connections = AsyncCallConnections(lambda: httpx.AsyncHTTPTransport(**_settings(tls)))
+        client = httpx.AsyncClient(transport=connections, trust_env=False)
+        calls = httpx.AsyncClient(transport=call_connections, trust_env=False)
         pool = AsyncPool(client, Gatherer(asyncio.Event), calls)
-        lifetime = _lifetime([connections, lanes], this_process())
-        pools[loop] = pool, lifetime
+
+        lifetime = _lifetime([connections, call_connections], this_process())
+        pools[loop] = _LoopPool(pool, lifetime)
         await anext(lifetime)
         return pool
 

@@ -118,13 +118,15 @@ def to_users(
     users: Iterable[AnyUser], data: object, options: PushOptions, encoder: Encoder | None
 ) -> Call[dict[AnyUser, PushResult | Refused]]:
     check(options, PushOptions)
-    ids, push = listed(users) or [], Push(options, encoder)
+    ids = listed(users) or []
+    push = Push(options, encoder)
     names = [user_name(one) for one in ids]
 
     def result(entry: Json, answer: Json, lost: bool) -> PushResult | Refused:
         code = entry["outcome"]
         if code in ("delivered", "partial", "failed", "accepted"):
             return push.sent({**answer, "results": [], **entry}, lost)
+
         error = {"code": code, "message": f"the result for this user is {code}"}
         return push.not_sent(error_of({**entry, "error": error}, changes=True), lost)
 
@@ -145,7 +147,8 @@ def batch(
     items: Iterable[BatchItem], options: BatchOptions, encoder: Encoder | None
 ) -> Call[list[PushResult | Refused]]:
     check(options, BatchOptions)
-    bodies, push = [_item(item) for item in items], Push(options, encoder)
+    bodies = [_item(item) for item in items]
+    push = Push(options, encoder)
 
     def result(answer: Json, lost: bool) -> PushResult | Refused:
         return push.not_sent(error_of(answer, changes=True), lost) if "error" in answer else push.sent(answer, lost)
@@ -168,7 +171,8 @@ def _single(
     names: Json | None = None,
 ) -> Call[PushResult]:
     check(options, PushOptions)
-    push, body = Push(options, encoder, receiver), (names or {}) | _message(data, options)
+    push = Push(options, encoder, receiver)
+    body = (names or {}) | _message(data, options)
     return push.call(path, body, options.get("timeout") or 0, push.sent, lambda result: result)
 
 
@@ -181,11 +185,11 @@ def _item(item: BatchItem) -> Json:
 
 def _message(data: object, options: MessageOptions) -> Json:
     if isinstance(data, BINARY):
-        return {"data_b64": base64.b64encode(data).decode(), **terms(options)}
-    return {"data": data, **terms(options)}
+        return {"data_b64": base64.b64encode(data).decode(), **option_fields(options)}
+    return {"data": data, **option_fields(options)}
 
 
-def terms(options: MessageOptions) -> Json:
+def option_fields(options: MessageOptions) -> Json:
     """Fields of a push beside its receiver and its payload."""
     fields = {
         "event": options.get("event"),
@@ -207,15 +211,18 @@ class Push:
         """A push with a `receiver` may share a request."""
         key = options.get("idempotency_key")
         self.key = str(uuid.uuid4()) if key is None else key
-        self._options, self._encoder, self._receiver = options, encoder, receiver
+        self._options = options
+        self._encoder = encoder
+        self._receiver = receiver
 
     def call(
         self, path: str, body: Json, wait: float, read: Callable[[Json, bool], T], spread: Callable[[PushResult], T]
     ) -> Call[T]:
         """`spread` applies one result to all receivers."""
-
         key = header_value("idempotency_key", self.key)
-        parameters, text = query(freshness(self._options)), encode(body, self._encoder)
+        parameters = query(freshness(self._options))
+        text = encode(body, self._encoder)
+
         return Call(
             "POST",
             path + parameters,
@@ -234,6 +241,7 @@ class Push:
         outcome = answer["outcome"]
         if lost and outcome == "failed" and "position" not in answer:
             return self._unknown("no connection was reached")
+
         if answer.get("stale") and outcome in ("delivered", "accepted"):
             outcome = "stale"
         return decode(Sent, answer, outcome=outcome, results=[decode(Receipt, one) for one in answer["results"]])

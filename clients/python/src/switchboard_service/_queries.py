@@ -28,9 +28,10 @@ async def answer(session: Session, query: Json) -> Json:
             return _largest_topics(session, query)
         case "subscribe" | "unsubscribe" as verb:
             sockets = [session.find(connection) for connection in query["connections"]]
-            results = (
-                await _subscribe(session, sockets, query) if verb == "subscribe" else _leave(session, sockets, query)
-            )
+            if verb == "subscribe":
+                results = await _subscribe(session, sockets, query)
+            else:
+                results = _leave(session, sockets, query)
             return {"results": results, "revision": session.revision}
     return {}
 
@@ -38,26 +39,36 @@ async def answer(session: Session, query: Json) -> Json:
 def _members(session: Session, query: Json) -> Json:
     everybody = [one for one in session.topics.members(query["topic"]) if not one._is_guest]
     later = [one for one in everybody if one.serial > (query.get("after") or 0)]
-    members, size = [], 0
+
+    members = []
+    size = 0
     for registration in heapq.nsmallest(query["limit"], later, key=lambda one: one.serial):
-        members.append(_member(registration))
-        if (size := size + len(encode(members[-1]))) >= MEMBERS_BYTES:
+        member = _member(registration)
+        members.append(member)
+        size += len(encode(member))
+        if size >= MEMBERS_BYTES:
             break
+
     version = session.topics.version(query["topic"])
     return {"members": members, "more": len(members) < len(later), "count": len(everybody), "version": version}
 
 
 def _member(registration: Registration) -> Json:
-    user, device, meta = map(registration._fields.get, ("user", "device", "meta"))
+    fields = registration._fields
+    meta = fields.get("meta")
     shown = meta if meta and len(encode(meta)) <= META_BYTES_MAX else None
-    return present({"serial": registration.serial, "user": user, "device": device, "meta": shown})
+    return present(
+        {"serial": registration.serial, "user": fields.get("user"), "device": fields.get("device"), "meta": shown}
+    )
 
 
 def _largest_topics(session: Session, query: Json) -> Json:
     if query.get("connections") is None:
         counts = {topic: room.sockets for topic, room in session.topics.rooms.items() if room.sockets}
     else:
-        counts = Counter(topic for one in set(map(session.find, query["connections"])) if one for topic in one._topics)
+        sockets = set(map(session.find, query["connections"]))
+        counts = Counter(topic for one in sockets if one for topic in one._topics)
+
     matches = (entry for entry in counts.items() if entry[0].startswith(query.get("prefix") or ""))
     return {"topics": heapq.nsmallest(query["limit"], matches, key=lambda entry: (-entry[1], entry[0]))}
 
@@ -96,4 +107,5 @@ def _leave(session: Session, sockets: list[Registration | None], query: Json) ->
             for topic in ended:
                 session.leave(one, topic)
             session.background.tell(one._client, "subscriptions_changed", ended, False)
+
     return ["done" if one else "gone" for one in sockets]

@@ -10,7 +10,7 @@ import re
 from typing import Any
 
 from ._encoding import ENVELOPE_DEPTH
-from ._trouble import Trouble
+from ._reporting import ErrorReporter
 
 UNREADABLE = "the JSON has more levels or a larger number than Python reads"
 
@@ -23,7 +23,7 @@ _TOKEN = re.compile(rf"{_STRING}|[\[{{]+|[\]}}]+")
 
 _SCALAR = re.compile(rf"\s*+(?:{_STRING}|[^\[{{,}}]++)")
 
-_trouble = Trouble()
+_reporter = ErrorReporter()
 
 
 def _finite(text: str) -> float:
@@ -55,7 +55,8 @@ def read_json(content: bytes) -> Any:
 
 def _without_unreadable(text: str) -> str:
     parts = []
-    copied = position = 0
+    copied = 0
+    position = 0
     while field := _FIELD.search(text, position):
         position = field.end()
         if not (name := field[1]):
@@ -63,7 +64,7 @@ def _without_unreadable(text: str) -> str:
 
         position = _end_of_value(text, field.end())
         if not _is_readable(text[field.end() : position]):
-            _trouble.note(name, f"Python can't read the field `{name}` of a message, which is left out: {UNREADABLE}")
+            _reporter.note(name, f"Python can't read the field `{name}` of a message, which is left out: {UNREADABLE}")
             parts += [text[copied : field.end()], f'null,"{name}_error":"invalid"']
             copied = position
     return "".join([*parts, text[copied:]])

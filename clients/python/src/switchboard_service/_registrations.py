@@ -8,8 +8,11 @@ from ._clients import Client
 from ._encoding import Encoder, Json, encode, plain_payload, present
 from ._users import user_name
 
-NAME_BYTES_MAX, META_BYTES_MAX = 255, 4096
-"""Maximum sizes: of a user, device or address, and of metadata."""
+NAME_BYTES_MAX = 255
+"""Maximum size of a user, device or address."""
+
+META_BYTES_MAX = 4096
+"""Maximum size of metadata."""
 
 
 @dataclass(frozen=True)
@@ -66,11 +69,13 @@ def checked(fields: Json, encoder: Encoder | None = None) -> Json:
     which would hold up all other users."""
     if "user" in fields:
         fields = fields | {"user": _name_of(fields["user"])}
+
     names = {
         name: str(fields[name]).encode(errors="replace") for name in ("user", "device", "remote") if name in fields
     }
     meta = plain_payload(dict(fields.get("meta", {})), encoder)
     most = fields.get("max", 1)
+
     validity = {name: len(text) <= NAME_BYTES_MAX for name, text in names.items()} | {
         "user": 0 < len(names.get("user", b"")) <= NAME_BYTES_MAX,
         "meta": len(encode(meta)) <= META_BYTES_MAX,
@@ -81,6 +86,7 @@ def checked(fields: Json, encoder: Encoder | None = None) -> Json:
     for name, is_valid in validity.items():
         if not is_valid:
             raise ValueError(f"{name}: invalid or too long")
+
     return fields | {name: text.decode() for name, text in names.items()} | {"meta": meta or None}
 
 

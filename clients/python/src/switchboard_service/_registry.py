@@ -27,8 +27,11 @@ from ._users import UserId, user_name
 from ._waiting import in_time, running_loop
 from ._webhooks import Headers, WebhookVerifier
 
-STREAM_LEASE, HTTP_LEASE = 10.0, 3.0
-"""Default lease in seconds. A direct stream shows a death at once, so its lease can be longer."""
+HTTP_LEASE = 3.0
+"""Default lease with a `deliver_url`, in seconds."""
+
+STREAM_LEASE = 10.0
+"""Default lease on a session stream. A direct one shows a death at once, so this can be longer."""
 
 CLOSE_WAIT = 1.0
 """Longest wait for the `close` of a refused client, in seconds."""
@@ -80,25 +83,37 @@ class Registry:
             raise ValueError("deliver_secret and deliver_batches need a deliver_url")
         if not self._has_stream and reattach is not None:
             raise ValueError("reattach has no effect with a deliver_url")
-        lease = (STREAM_LEASE if self._has_stream else HTTP_LEASE) if lease is None else lease
+
+        if lease is None:
+            lease = STREAM_LEASE if self._has_stream else HTTP_LEASE
         apis = apis if isinstance(apis, str) else list(apis)
+
         # Half a lease leaves time for a second request.
         link = AsyncTransport(Cluster(apis, key, app, deadline=lease, attempt=lease / 2, encoder=encoder), ca)
         self._pusher = link.with_cluster(Cluster(apis, key, app, deadline=None, attempt=ATTEMPT, encoder=encoder))
         self._caller = self._pusher if self._has_stream else link
-        opening = {"gateway": gateway, "url": url, "lease_ms": milliseconds(lease), "deliver_url": deliver_url}
-        opening |= {"deliver_secret": deliver_secret, "deliver_batches": deliver_batches or None}
-        opening["reattach_ms"] = milliseconds(reattach)
+
+        opening = {
+            "gateway": gateway,
+            "url": url,
+            "lease_ms": milliseconds(lease),
+            "deliver_url": deliver_url,
+            "deliver_secret": deliver_secret,
+            "deliver_batches": deliver_batches or None,
+            "reattach_ms": milliseconds(reattach),
+        }
         self._settings = Settings(link, present(opening), calls_max, on_message)
         self._encoder = encoder
         self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)
         # A key can belong to an app. The cluster then has the last word.
         self._topic_bytes_max = APP_TOPIC_BYTES_MAX if key or app else TOPIC_BYTES_MAX
+
         self._draining = asyncio.Event()
         self._runtime: Runtime | None = None
         self._closed_in: Process | None = None
         self._locks: dict[Process, threading.Lock] = {}
         """Lock of the start in each process, because a fork can copy a taken one."""
+
         if not self._has_stream and running_loop():
             self.start()
 
@@ -139,9 +154,9 @@ class Registry:
     ) -> Registration:
         """Registers the user of a new socket. Raises `ValueError` for an invalid user or option."""
         fields = {"user": user, "device": device, "remote": remote, "meta": meta}
-        return self._start().session.register(
-            client, checked(present(fields | {"policy": policy, "per": per, "max": max}), self._encoder)
-        )
+        limits = {"policy": policy, "per": per, "max": max}
+        session = self._start().session
+        return session.register(client, checked(present({**fields, **limits}), self._encoder))
 
     def unregister(self, registration: Registration) -> None:
         """Unregisters a closed socket, which leaves all its topics. Can be repeated."""
@@ -172,10 +187,12 @@ class Registry:
             check_topic(topic, self._topic_bytes_max)
         except ValueError as error:
             if runtime:
-                runtime.session.trouble.note("topic", f"a socket can't join its {error}")
+                runtime.session.reporter.note("topic", f"a socket can't join its {error}")
             raise
+
         if runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic)):
             return True
+
         await self._await_close(registration)
         return False
 
@@ -235,16 +252,19 @@ class Registry:
         `SwitchboardError` with the code `signature` if the request is not genuine."""
         if self._has_stream:
             raise RuntimeError("the registry has no deliver_url")
+
         if not self._verifier:
             request = read_json(body) if isinstance(body, bytes) else body
         elif isinstance(body, bytes) and headers is not None:
             request = self._verifier.verify(body, headers)
         else:
             raise SwitchboardError("signature", "with deliver_secret, deliver needs the raw body and the headers")
+
         runtime = self._started()
         # A closed registry still answers that its connections are gone.
-        deliveries = (runtime if runtime and runtime.session.is_closing else self._start()).deliveries
-        return await deliveries.start_request(request)
+        if not (runtime and runtime.session.is_closing):
+            runtime = self._start()
+        return await runtime.deliveries.start_request(request)
 
     async def close(self) -> None:
         """Stops serving everybody, and takes this process out of the directory. After a fork, the
@@ -261,31 +281,39 @@ class Registry:
         runtime = self._runtime
         if runtime is None:
             return None
+
         is_inherited = runtime.process != this_process()
         if not self._has_stream:
             return None if is_inherited else runtime
+
         if is_inherited:
             abandon(runtime)
         elif runtime.has_ended or runtime.is_stranded:
             runtime.drop()
         else:
             return runtime
+
         if self._runtime is runtime:
-            self._runtime, self._draining = None, asyncio.Event()
+            draining = asyncio.Event()
+            self._runtime = None
+            self._draining = draining
         return None
 
     def _start(self) -> Runtime:
         if self._closed_in == this_process():
             raise RuntimeError("the registry is closed")
+
         if runtime := self._started():
             if runtime.has_ended:
                 raise RuntimeError("the event loop of the registry has ended")
             return runtime
+
         if self._runtime and not self._has_stream and self._runtime.process != this_process():
             # A second process would need a `deliver_url` of its own.
             raise RuntimeError("the registry belongs to another process: create one in each worker")
         if running_loop() is None:
             raise RuntimeError("the first use of the registry needs a running event loop")
+
         with self._locks.setdefault(this_process(), threading.Lock()):
             self._runtime = runtime = self._runtime or Runtime(self._settings, self._draining)
         return runtime
@@ -304,12 +332,14 @@ class Registry:
             if holds(session, registration):
                 return True
             await runtime.in_loop(session.until(partial(_is_settled, session, registration, holds)))
+
         await self._await_close(registration)
         return False
 
     async def _await_close(self, registration: Registration) -> None:
         """Lets a client get its close code before the caller gives the socket up."""
-        closing, runtime = registration._closing, self._started()
+        closing = registration._closing
+        runtime = self._started()
         if closing and not closing.done() and runtime and closing.get_loop() is runtime.session.loop:
             await runtime.in_loop(in_time(closing, CLOSE_WAIT))
 
@@ -317,6 +347,7 @@ class Registry:
         check(options, RegistryPushOptions)
         if not all(receiver.values()):
             raise ValueError("a name is missing or empty")
+
         runtime = self._start()
         if isinstance(runtime.link, StreamLink):
             return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options))

@@ -14,10 +14,10 @@ from ._deliveries import Deliveries, MessageHandler
 from ._encoding import Json
 from ._http_link import HttpLink
 from ._pools import this_process
+from ._reporting import log
 from ._session import Session
 from ._stream_link import StreamLink
 from ._transport import AsyncTransport
-from ._trouble import log
 from ._waiting import running_loop
 
 TICK = 0.25
@@ -43,15 +43,19 @@ class Runtime:
         self.process = this_process()
         self.session = Session(draining, settings.calls_max, settings.transport.cluster.encoder)
         self.deliveries = Deliveries(self.session, settings.on_message)
+
         identity = {"gateway": _default_name(), "nonce": uuid.uuid4().hex, **settings.opening}
         self.link: HttpLink | StreamLink
         if "deliver_url" in identity:
-            self.link, context = HttpLink(self.session, settings.transport, identity), None
+            self.link = HttpLink(self.session, settings.transport, identity)
+            context = None
         else:
             self.link = StreamLink(self.session, self.deliveries, settings.transport, identity)
             # The request that happens to come first must not lend its trace to all deliveries.
             context = contextvars.Context()
-        self._transport, self._lease = settings.transport, identity["lease_ms"] / 1000
+
+        self._transport = settings.transport
+        self._lease = identity["lease_ms"] / 1000
         self._task = asyncio.create_task(self._run(), context=context)
 
     @property
@@ -100,7 +104,7 @@ class Runtime:
             # A renewal is due after a fifth of the lease.
             if (blocked := time.monotonic() - before) >= 0.8 * self._lease:
                 text = f"the event loop was blocked, or the process frozen, for {blocked:.1f} s"
-                self.session.trouble.report(
+                self.session.reporter.report(
                     "blocked", f"{text}; its users go offline after the lease of {self._lease:g} s"
                 )
 

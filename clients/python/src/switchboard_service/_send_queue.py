@@ -25,6 +25,8 @@ class SendQueue(Generic[T]):
     def __init__(self) -> None:
         self.waiting: OrderedDict[T, None] = OrderedDict()
         self.in_flight: dict[T, None] = {}
+        self.newest: T | None = None
+        """Push of the latest `append`, while it waits. The owner may still add to it."""
         self.size = 0
         """Bytes of all pushes, waiting and in flight."""
         self._in_flight_size = 0
@@ -40,9 +42,6 @@ class SendQueue(Generic[T]):
         """All pushes, oldest first."""
         return [*self.in_flight, *self.waiting]
 
-    def last_waiting(self) -> T | None:
-        return next(reversed(self.waiting), None)
-
     def has_room(
         self,
         size: int = 0,
@@ -51,7 +50,7 @@ class SendQueue(Generic[T]):
         waiting_bytes_max: float = math.inf,
         bytes_max: float = math.inf,
     ) -> bool:
-        """Whether a further push stays within the limits. `bytes_max` includes pushes in flight."""
+        """Whether a further push is within the limits. `bytes_max` includes pushes in flight."""
         return (
             len(self.waiting) < waiting_max
             and self.waiting_size + size <= waiting_bytes_max
@@ -60,6 +59,7 @@ class SendQueue(Generic[T]):
 
     def append(self, push: T) -> None:
         self.waiting[push] = None
+        self.newest = push
         self.size += push.size
 
     def count_growth(self, size: int) -> None:
@@ -78,7 +78,7 @@ class SendQueue(Generic[T]):
         if may_take and not may_take(push):
             return None
 
-        del self.waiting[push]
+        self._end_wait(push)
         self.in_flight[push] = None
         self._in_flight_size += push.size
         return push
@@ -102,7 +102,7 @@ class SendQueue(Generic[T]):
             self._in_flight_size -= push.size
             self.size -= push.size
         elif push in self.waiting:
-            del self.waiting[push]
+            self._end_wait(push)
             self.size -= push.size
 
     def requeue(self, is_wanted: Callable[[T], bool]) -> None:
@@ -110,5 +110,11 @@ class SendQueue(Generic[T]):
         for push in reversed(list(self.in_flight)):
             self.discard(push)
             if is_wanted(push):
-                self.append(push)
+                self.waiting[push] = None
                 self.waiting.move_to_end(push, last=False)
+                self.size += push.size
+
+    def _end_wait(self, push: T) -> None:
+        del self.waiting[push]
+        if push is self.newest:
+            self.newest = None

@@ -10,15 +10,16 @@ import itertools
 import threading
 import time
 from collections.abc import Callable
+from typing import NamedTuple
 
 from ._clients import Background, Client
 from ._encoding import Encoder, Json, decode, encode, present
 from ._errors import SwitchboardError, error_of
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
-from ._takeovers import Rivals, is_late, is_takeover
+from ._reporting import ErrorReporter, log
+from ._takeovers import SocketsByUser, is_late, is_takeover
 from ._topics import Room, Topics
-from ._trouble import Trouble, log
 from ._waiting import GRACE, pause, running_loop
 
 RETRY = 0.1
@@ -27,15 +28,28 @@ RETRY = 0.1
 OUTAGE = 3.0
 """Seconds without results after which users with the policy `multi` are served unregistered."""
 
-CHANGES_MAX, BATCH_BYTES = 500, 128 << 10
-"""Maximum number of changes in one batch, and the size at which a batch takes no further one. A
-slow cluster has to apply a batch within 1 s."""
+CHANGES_MAX = 500
+"""Maximum number of changes in one batch. A slow cluster has to apply a batch within 1 s."""
+
+BATCH_BYTES = 128 << 10
+"""Size at which a batch takes no further change."""
 
 REASON_BYTES_MAX = 123
 """Maximum size of a close reason."""
 
-TRY_AGAIN, SUPERSEDED, CONNECTION_LIMIT = 1013, 4004, 4105
-"""Close codes: for a socket that may come back, for one that should not, and at the limit."""
+TRY_AGAIN = 1013
+"""Close code for a socket that may come back."""
+
+SUPERSEDED = 4004
+"""Close code for a socket that should not come back."""
+
+CONNECTION_LIMIT = 4105
+"""Close code for a user at the connection limit."""
+
+
+class _Takeover(NamedTuple):
+    operation: Json
+    registration: Registration
 
 
 class Session:
@@ -51,13 +65,15 @@ class Session:
         self.encoder = encoder
         self.calls = OpenCalls(calls_max, encoder)
         self.background = Background()
-        self.trouble = Trouble()
+        self.reporter = ErrorReporter()
+
         self._draining = draining
         self._serve_until = 0.0
         self._renew_every = RETRY
         self._is_outage = False
         """Whether requests have had no results for `OUTAGE`."""
         self._outage_timer: asyncio.TimerHandle | None = None
+
         self._lock = threading.RLock()
         """Guard of `sockets` and `_unsent`, whose serials must grow."""
         self._serials = itertools.count(1)
@@ -67,11 +83,12 @@ class Session:
         """Operations that no request has carried yet, by serial."""
         self._batch: list[Json] = []
         """Operations that are repeated until they have results."""
-        self._takeovers: list[tuple[Json, Registration]] = []
+        self._takeovers: list[_Takeover] = []
         """Takeovers among them, with their sockets."""
         self._answered = float("-inf")
         """Time of the latest response."""
         self._seq = 0
+
         self._missed: set[Registration] = set()
         """Sockets that get `missed` as soon as pushes find them."""
         self._changed = asyncio.Event()
@@ -84,12 +101,14 @@ class Session:
             registration = Registration(next(self._serials), client, fields)
             self.sockets[registration.serial] = registration
             self._unsent[registration.serial] = registration._operation()
-        self.in_loop(self.hurry)
+
+        self.in_loop(self.sync_soon)
         return registration
 
     def add_guest(self, client: Client, is_hidden: bool) -> Registration:
         with self._lock:
-            serial, fields = next(self._serials), {"policy": "multi"}
+            serial = next(self._serials)
+            fields = {"policy": "multi"}
             guest = Registration(serial, client, fields, _is_guest=True, _is_hidden=is_hidden, _served=True)
             self.sockets[serial] = guest
         return guest
@@ -99,10 +118,12 @@ class Session:
         with self._lock:
             if not self.is_open(registration):
                 return
+
             del self.sockets[serial]
             # A socket that comes and goes during an outage leaves nothing in the queue.
             if self._unsent.pop(serial, None) is None and not registration._is_guest:
                 self._unsent[serial] = {"op": "unregister", "serial": serial}
+
         self.calls.disconnect(serial)
         self.in_loop(lambda: self._forget(registration))
 
@@ -119,24 +140,25 @@ class Session:
     def enter(self, registration: Registration, topic: str) -> Room:
         room = self.topics.add(registration, topic)
         if self.topics.unsent:
-            self.hurry()
+            self.sync_soon()
         return room
 
     def leave(self, registration: Registration, topic: str) -> None:
         self.topics.remove(registration, topic)
         self._resume_waiters()
         if self.topics.unsent:
-            self.hurry()
+            self.sync_soon()
 
     def close(self) -> None:
         """Stops serving everybody."""
         self.is_closing = True
         with self._lock:
             self.sockets.clear()
+
         self.calls.disconnect()
         self._end_outage()
         self._resume_waiters()
-        self.hurry()
+        self.sync_soon()
 
     def is_open(self, registration: Registration) -> bool:
         return self.sockets.get(registration.serial) is registration
@@ -174,7 +196,11 @@ class Session:
         return may_serve
 
     async def join(self, registration: Registration, topic: str) -> bool:
-        return self.is_open(registration) and await self.joined(registration, topic, self.enter(registration, topic))
+        if not self.is_open(registration):
+            return False
+
+        room = self.enter(registration, topic)
+        return await self.joined(registration, topic, room)
 
     def is_confirmed(self, registration: Registration, topic: str) -> bool:
         return topic in self.topics.confirmed and registration._is_found
@@ -195,6 +221,7 @@ class Session:
         await self.until(lambda: not is_member() or is_found())
         if room.refusal:
             raise SwitchboardError(room.refusal.code, str(room.refusal), body=room.refusal.body)
+
         if is_member() and topic not in self.topics.confirmed:
             room.early.add(registration)
         return is_member()
@@ -210,11 +237,13 @@ class Session:
         """Fields of the next `sync`."""
         self.expect_results()
         self._changed.clear()
+
         if not self._batch:
             # In a new session the topics come first, so that `missed` follows the last gap.
             self._batch = self.topics.take(CHANGES_MAX)
             self._batch += self._take_sockets(CHANGES_MAX - len(self._batch))
-            self._seq += bool(self._batch)
+            if self._batch:
+                self._seq += 1
 
         for operation, registration in self._takeovers:
             if is_late(registration):
@@ -237,14 +266,21 @@ class Session:
         self.revision = answer["revision"]
         if answer.get("warning"):
             log.warning("Switchboard: %s", answer["warning"])
+
         if answer["session"] != self.id:
             self._restart(answer["session"])
         elif request is not None:
             self._apply(answer, request["pending"])
+
         for release in answer["requests"]:
             self.release(release)
-        (self._draining.set if answer["draining"] else self._draining.clear)()
+
+        if answer["draining"]:
+            self._draining.set()
+        else:
+            self._draining.clear()
         self._resume_waiters()
+
         if "error" in answer:
             raise error_of(answer, changes=True)
 
@@ -258,9 +294,9 @@ class Session:
 
     def note_recovery(self) -> None:
         if time.monotonic() < self._serve_until:
-            self.trouble.recover(f"connected to the cluster, with the session {self.id}")
+            self.reporter.recover(f"connected to the cluster, with the session {self.id}")
 
-    def hurry(self) -> None:
+    def sync_soon(self) -> None:
         """Starts the next request."""
         self._changed.set()
 
@@ -272,7 +308,7 @@ class Session:
     def _take_sockets(self, most: int) -> list[Json]:
         operations: list[Json] = []
         size = 0
-        rivals: Rivals | None = None
+        by_user: SocketsByUser | None = None
         self._takeovers = []
 
         with self._lock:
@@ -281,13 +317,15 @@ class Session:
                 if registration and is_takeover(registration):
                     if registration._arrived > self._answered:
                         break
-                    self._takeovers.append((self._unsent[serial], registration))
+                    self._takeovers.append(_Takeover(self._unsent[serial], registration))
                     if is_late(registration):
-                        rivals = rivals or Rivals(self.sockets.values())
-                        operations += self._supersede(rivals.older_than(registration))
+                        by_user = by_user or SocketsByUser(self.sockets.values())
+                        operations += self._supersede(by_user.older_than(registration))
 
-                operations.append(self._unsent.pop(serial))
-                if (size := size + len(encode(operations[-1]))) >= BATCH_BYTES:
+                operation = self._unsent.pop(serial)
+                operations.append(operation)
+                size += len(encode(operation))
+                if size >= BATCH_BYTES:
                     break
         return operations
 
@@ -302,14 +340,17 @@ class Session:
     def _apply(self, answer: Json, pending: list[int]) -> None:
         if "error" not in answer:
             self._end_outage()
-            done, self._batch = self._batch, []
+            done = self._batch
+            self._batch = []
             for operation, result in zip(done, answer["results"], strict=True):
                 if operation["op"] == "join":
                     self._settle_topic(operation["topics"][0], result)
                 elif operation["op"] == "register":
                     self._settle_socket(operation["serial"], result)
+
         for serial, granted in zip(pending, answer["granted"], strict=True):
             self._settle_socket(serial, {"granted": granted})
+
         for registration in [one for one in self._missed if one._is_found]:
             self._missed.remove(registration)
             self.background.tell(registration._client, "missed")
@@ -317,14 +358,19 @@ class Session:
     def _restart(self, session: str) -> None:
         """Joins all topics and registers all open sockets in a new session."""
         if self.id:
-            self.trouble.report("session", f"the session {self.id} has ended; all sockets are registered again")
-        self.id, self._seq, self._batch = session, 0, []
+            self.reporter.report("session", f"the session {self.id} has ended; all sockets are registered again")
+
+        self.id = session
+        self._seq = 0
+        self._batch = []
         self._pending.clear()
         self.topics.restart()
+
         with self._lock:
             self._unsent = {serial: one._operation() for serial, one in self.sockets.items() if not one._is_guest}
             for registration in self.sockets.values():
                 registration.connection = None
+
         if not self.sockets:
             self._end_outage()
         # The connections of these calls have ended with their session.
@@ -334,6 +380,7 @@ class Session:
         registration = self.sockets.get(serial)
         if registration is None:
             return
+
         if error := result.get("error"):
             registration.owner = decode(Owner, error["owner"]) if error.get("owner") else None
             self.evict(registration, _close_code(registration, error), error["code"])
@@ -342,7 +389,8 @@ class Session:
             if registration._served and not registration.connection:
                 self._missed.add(registration)
             registration.connection = f"c{str(self.id).removeprefix('s')}-{serial}"
-            registration._served, registration.since = True, granted
+            registration._served = True
+            registration.since = granted
             self._pending.discard(serial)
         elif result.get("pending"):
             self._pending.add(serial)
@@ -351,8 +399,9 @@ class Session:
         if not (error := result.get("error")):
             self._missed |= self.topics.confirm(topic)
             return
+
         text = f"the cluster refuses the topic {topic!r}: {error['message']}"
-        self.trouble.note("topic", text)
+        self.reporter.note("topic", text)
         for registration in self.topics.refuse(topic, SwitchboardError(error["code"], text, body=result)):
             self.background.tell(registration._client, "subscriptions_changed", [topic], False)
 
@@ -361,9 +410,10 @@ class Session:
         self._missed.discard(registration)
         for topic in list(registration._topics):
             self.topics.remove(registration, topic)
+
         self._resume_waiters()
         if not registration._is_guest or self.topics.unsent:
-            self.hurry()
+            self.sync_soon()
 
     def _suspect_outage(self) -> None:
         # After a block of the loop, the results may be waiting in the socket.
@@ -376,7 +426,8 @@ class Session:
     def _end_outage(self) -> None:
         if self._outage_timer:
             self._outage_timer.cancel()
-        self._is_outage, self._outage_timer = False, None
+        self._is_outage = False
+        self._outage_timer = None
 
     def _resume_waiters(self) -> None:
         self._progress.set()

@@ -15,7 +15,7 @@ from ._encoding import Json
 from ._errors import SwitchboardError, error_of
 from ._failover import Endpoint
 from ._frames import Limits
-from ._trouble import log
+from ._reporting import log
 from ._waiting import GRACE, in_time
 from ._websocket import WebSocket
 
@@ -49,14 +49,17 @@ class Stream:
         self.is_silent = False
         self.must_move = False
         """Whether no success of a `sync` can make this stream the right one again."""
+
         self._listener = listener
         self._loop = asyncio.get_running_loop()
         self._socket = WebSocket(endpoint, "/v1/sessions:stream", self._read, self._closed)
         self._opened = self._loop.create_future()
+
         self._numbers = itertools.count(1)
         self._requests: dict[int, Callable[[Response], None]] = {}
         self._work: dict[int, asyncio.Task[Json]] = {}
-        self._newest = self._acknowledged = 0
+        self._newest = 0
+        self._acknowledged = 0
         self._is_ack_due = False
         self._silence_timer: asyncio.TimerHandle | None = None
 
@@ -72,6 +75,7 @@ class Stream:
                 self.close(f"no WebSocket within {seconds:g} s")
         finally:
             connecting.cancel()
+
         if self.end:
             raise self.end
 
@@ -80,6 +84,7 @@ class Stream:
         if self.end:
             self._loop.call_soon(done, None)
             return
+
         number = next(self._numbers)
         self._requests[number] = done
         self._socket.send(_frames.request(kind, number, body, payload), is_binary=payload is not None)
@@ -99,6 +104,7 @@ class Stream:
             self._handle(_frames.parse(message, is_binary))
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             self._socket.close(f"malformed frame: {type(error).__name__}: {error}", CloseCode.PROTOCOL_ERROR)
+
         if self.is_silent and not self.end:
             self.is_silent = False
             self._listener.changed(self)
@@ -133,6 +139,7 @@ class Stream:
             result = _frames.result(seq, answer, self.limits.frame_bytes_max)
             self._socket.send(result, can_wait=frame["body"].get("ack") == "none")
             return
+
         task = self._work[seq] = asyncio.create_task(answer)
         task.add_done_callback(partial(self._finish, seq))
         if not self._is_ack_due:
@@ -143,6 +150,7 @@ class Stream:
         failure = None if task.cancelled() else task.exception()
         if failure:
             log.error("Switchboard: a request of the cluster has failed", exc_info=failure)
+
         if self._work.pop(seq, None) and not task.cancelled():
             self._acknowledged = max(self._acknowledged, seq)
             self._socket.send(_frames.result(seq, {} if failure else task.result(), self.limits.frame_bytes_max))
@@ -160,6 +168,7 @@ class Stream:
         if left <= 0 and not has_read:
             self._silence_timer = self._loop.call_later(GRACE, self._watch_silence, True)
             return
+
         self._silence_timer = self._loop.call_later(left if left > 0 else heartbeat, self._watch_silence)
         if left <= 0 and not self.is_silent:
             self.is_silent = True
@@ -171,11 +180,16 @@ class Stream:
             self._silence_timer.cancel()
         if not self._opened.done():
             self._opened.set_result(None)
-        work, requests, self._work, self._requests = self._work, self._requests, {}, {}
+
+        work = self._work
+        requests = self._requests
+        self._work = {}
+        self._requests = {}
         for task in work.values():
             task.cancel()
         for done in requests.values():
             done(None)
+
         self._listener.changed(self)
 
 

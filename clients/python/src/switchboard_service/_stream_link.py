@@ -12,27 +12,33 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _queries
-from ._deliveries import Answer, Deliveries, known
+from ._deliveries import Answer, Deliveries, immediate
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
 from ._failover import Endpoint
 from ._http_link import end_session
 from ._legacy import with_kind
-from ._stream_pushes import StreamPushes
+from ._reporting import cause_of
 from ._session import RETRY, Session
 from ._stream import Listener, Response, Stream
+from ._stream_pushes import StreamPushes
 from ._transport import AsyncTransport
-from ._trouble import cause_of
 from ._waiting import in_time, pause
 
-OPENING, ATTACHING = 1.0, 2.0
-"""Time in the first round for the WebSocket with its `hello`, and for an `attach`, in seconds."""
+OPENING = 1.0
+"""Time in the first round for the WebSocket with its `hello`, in seconds."""
+
+ATTACHING = 2.0
+"""Time in the first round for an `attach`, in seconds."""
 
 ENDING = 2.0
 """Time for each step of the end of a session, in seconds."""
 
-PAUSE_FIRST, PAUSE_MAX = 0.1, 2.0
-"""First and longest pause after all addresses have failed, in seconds."""
+PAUSE_FIRST = 0.1
+"""First pause after all addresses have failed, in seconds."""
+
+PAUSE_MAX = 2.0
+"""Longest such pause, in seconds."""
 
 EAGER_PAUSE_MAX = 0.4
 """Longest pause while the session may live, in seconds."""
@@ -40,8 +46,9 @@ EAGER_PAUSE_MAX = 0.4
 SOCKET_VERSION = 2
 """First version in which an `attach` can have `kinds`, `socket` and `reattach_ms`."""
 
-GONE, SUPERSEDED = 410, 412
-"""Statuses of a `sync` after which its stream renews nothing."""
+# Statuses of a `sync` after which its stream renews nothing.
+GONE = 410
+SUPERSEDED = 412
 
 FAULTS = (1002, 1008, 1009, 4401)
 """Close codes that no change of the carrier explains."""
@@ -56,14 +63,19 @@ HINTS = {
 
 class StreamLink:
     def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
-        self.pushes = StreamPushes(session.trouble, session.encoder)
-        self._session, self._deliveries, self._transport, self._identity = session, deliveries, transport, identity
+        self.pushes = StreamPushes(session.reporter, session.encoder)
+        self._session = session
+        self._deliveries = deliveries
+        self._transport = transport
+        self._identity = identity
+
         self._current: Stream | None = None
         self._streams: dict[Stream, None] = {}
         """Former streams with open calls, the current one and that of an attempt, in order."""
         self._attachments = itertools.count(1)
         self._attempts = 0
         """Attempts to attach since the latest successful `sync`."""
+
         self._needs_carrier = asyncio.Event()
         self._needs_carrier.set()
         self._lost_carrier = asyncio.Event()
@@ -77,7 +89,9 @@ class StreamLink:
         try:
             async with asyncio.TaskGroup() as tasks:
                 loops = tasks.create_task(self._keep_attached()), tasks.create_task(self._keep_synced())
+                # Only the close of the session ends this wait.
                 await self._session.until(lambda: False)
+
                 if self.is_usable():
                     await self.pushes.flush(ENDING)
                 for task in loops:
@@ -102,13 +116,15 @@ class StreamLink:
             self._current.request("end", b'{"fenced":true}', ended.set_result)
             if await in_time(ended, ENDING) and isinstance(ended.result(), dict):
                 return
+
         await end_session(self._session, self._transport, ENDING)
 
     # Renewals
 
     async def _keep_synced(self) -> None:
         while True:
-            stream, attached = self._current, self._attached
+            stream = self._current
+            attached = self._attached
             if stream is None or stream.end:
                 await asyncio.wait([attached])
             elif await self._sync(stream, attached):
@@ -118,14 +134,17 @@ class StreamLink:
 
     async def _sync(self, stream: Stream, attached: asyncio.Future[None]) -> bool:
         """Sends one `sync`, and waits for its response or for the next stream."""
-        request, sent = self._session.next_request(), time.monotonic()
+        request = self._session.next_request()
+        sent = time.monotonic()
 
         def settle(response: Response) -> bool:
             # The next stream repeats the batch, so a late response of this one counts for nothing.
-            return stream is self._current and response is not None and self._synced(stream, request, sent, response)
+            if stream is not self._current or response is None:
+                return False
+            return self._synced(stream, request, sent, response)
 
         succeeded = _request(stream, "sync", request, settle)
-        slow = asyncio.create_task(self._suspect(stream, succeeded))
+        slow = asyncio.create_task(self._move_if_slow(stream, succeeded))
         try:
             ends: list[asyncio.Future[Any]] = [succeeded, attached]
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
@@ -133,18 +152,22 @@ class StreamLink:
             slow.cancel()
         return succeeded.done() and succeeded.result()
 
-    async def _suspect(self, stream: Stream, response: asyncio.Future[bool]) -> None:
-        if not await in_time(response, self._identity["lease_ms"] / 4000) and stream is self._current:
-            self._look_elsewhere()
+    async def _move_if_slow(self, stream: Stream, response: asyncio.Future[bool]) -> None:
+        """Looks for another carrier if a `sync` takes a quarter of the lease."""
+        quarter_lease = self._identity["lease_ms"] / 4000
+        if not await in_time(response, quarter_lease) and stream is self._current:
+            self._seek_carrier()
 
     def _synced(self, stream: Stream, request: Json, sent: float, response: Json | SwitchboardError) -> bool:
         if isinstance(response, SwitchboardError):
             self._sync_failed(stream, response)
             return False
+
         try:
             self._session.renew(response, sent, request)
         except SwitchboardError as error:
-            self._session.trouble.report(cause_of(error), f"{stream.endpoint.url}: {error}")
+            self._session.reporter.report(cause_of(error), f"{stream.endpoint.url}: {error}")
+
         # A carrier that renews the lease reaches the leader as well as any other.
         if not stream.must_move:
             self._attempts = 0
@@ -156,23 +179,27 @@ class StreamLink:
     def _sync_failed(self, stream: Stream, error: SwitchboardError) -> None:
         if error.status == GONE:
             self._session.fence()
+
         if error.status not in (GONE, SUPERSEDED):
-            self._session.trouble.report(cause_of(error), f"{stream.endpoint.url}: {error}")
+            self._session.reporter.report(cause_of(error), f"{stream.endpoint.url}: {error}")
         elif not stream.must_move:
             stream.must_move = True
             self._lost_carrier.set()
-        self._look_elsewhere()
+
+        self._seek_carrier()
 
     # Changes of the carrier
 
-    def _look_elsewhere(self) -> None:
+    def _seek_carrier(self) -> None:
         if self._current and not self._needs_carrier.is_set():
             self._transport.cluster.avoid(self._current.endpoint)
         self._needs_carrier.set()
 
     async def _keep_attached(self) -> None:
         cluster = self._transport.cluster
-        addresses, failures = len(cluster.in_turn()), dict[str, SwitchboardError]()
+        addresses = len(cluster.in_turn())
+        failures = dict[str, SwitchboardError]()
+
         while True:
             await self._needs_carrier.wait()
             rounds, position = divmod(self._attempts, addresses)
@@ -182,8 +209,10 @@ class StreamLink:
                 limit = EAGER_PAUSE_MAX if self._session.may_live() else PAUSE_MAX
                 longest = min(PAUSE_FIRST * 2 ** min(rounds - 1, 16), limit)
                 await pause(longest * random.uniform(0.5, 1), unless=self._lost_carrier)
+
             if not position:
                 failures.clear()
+
             if self._needs_carrier.is_set():
                 self._attempts += 1
                 endpoint = cluster.preferred
@@ -197,13 +226,15 @@ class StreamLink:
         """Logs a round of failed attempts under the cause that says most."""
         if not failures:
             return
+
         reasons = "; ".join(f"{url}: {error}" for url, error in failures.items())
         telling = next((error for error in failures.values() if cause_of(error) != "unavailable"), None)
         hint = HINTS.get(telling.status or 0) if telling else None
-        text = f"no gateway takes the session stream{f' ({hint})' if hint else ''}: {reasons}"
-        self._session.trouble.report(cause_of(telling) if telling else "unavailable", text)
 
-    def _stretched(self, seconds: float, rounds: int) -> float:
+        text = f"no gateway takes the session stream{f' ({hint})' if hint else ''}: {reasons}"
+        self._session.reporter.report(cause_of(telling) if telling else "unavailable", text)
+
+    def _attempt_timeout(self, seconds: float, rounds: int) -> float:
         """Time that doubles with each round. Otherwise a slow cluster would finish no attempt."""
         lease: float = self._identity["lease_ms"] / 1000
         return max(seconds, min(seconds * (1 << min(rounds, 16)), lease))
@@ -211,10 +242,11 @@ class StreamLink:
     async def _attempt(self, endpoint: Endpoint, rounds: int) -> SwitchboardError | None:
         stream = Stream(endpoint, Listener(self._start, self._changed, self._close_before))
         self._streams[stream] = None
+
         try:
-            await stream.open(self._transport.pools.tls(), self._stretched(OPENING, rounds))
+            await stream.open(self._transport.pools.tls(), self._attempt_timeout(OPENING, rounds))
             if self._needs_carrier.is_set():
-                await self._attach(stream, self._stretched(ATTACHING, rounds))
+                await self._attach(stream, self._attempt_timeout(ATTACHING, rounds))
         except SwitchboardError as error:
             return error
         finally:
@@ -233,7 +265,8 @@ class StreamLink:
 
     async def _attach(self, stream: Stream, seconds: float) -> None:
         request = self._next_attachment(stream)
-        sent, refusals = time.monotonic(), list[SwitchboardError]()
+        sent = time.monotonic()
+        refusals = list[SwitchboardError]()
 
         def settle(response: Response) -> bool:
             if isinstance(response, dict):
@@ -247,18 +280,22 @@ class StreamLink:
         if stream is not self._current:
             # The request may have taken effect, and the close of its stream would end the session.
             self._needs_carrier.set()
-            raise refusals[0] if refusals else stream.end or SwitchboardError("unavailable", "no response to attach")
+            if refusals:
+                raise refusals[0]
+            raise stream.end or SwitchboardError("unavailable", "no response to attach")
 
     def _switch_to(self, stream: Stream) -> None:
-        former, self._current = self._current, stream
+        former = self._current
+        self._current = stream
         if not stream.must_move:
             self._needs_carrier.clear()
         if former and former.is_silent:
             former.close("the carrier is silent")
+
         self.pushes.use(stream)
         self._attached.set_result(None)
         self._attached = asyncio.Future()
-        self._session.hurry()
+        self._session.sync_soon()
 
     def _close_before(self, stream: Stream) -> None:
         for earlier in list(itertools.takewhile(lambda one: one is not stream, self._streams)):
@@ -267,17 +304,20 @@ class StreamLink:
     def _changed(self, stream: Stream) -> None:
         if stream.end:
             self._streams.pop(stream, None)
+
         if stream is not self._current:
             if stream.is_silent:
                 stream.close("the carrier is silent")
             return
+
         if stream.end and stream.end.status in FAULTS:
-            self._session.trouble.report(f"close {stream.end.status}", f"{stream.endpoint.url}: {stream.end}")
+            self._session.reporter.report(f"close {stream.end.status}", f"{stream.endpoint.url}: {stream.end}")
         if stream.end or stream.is_silent:
             self._session.expect_results()
             self._lost_carrier.set()
         if stream.end or stream.is_silent or stream.must_move:
-            self._look_elsewhere()
+            self._seek_carrier()
+
         self.pushes.send()
 
     def _start(self, frame: Json) -> Answer | Json:
@@ -287,9 +327,10 @@ class StreamLink:
             if on_envelope and body["kind"] == "session" and "data_error" not in body:
                 return on_envelope(body)
             return self._deliveries.start(body)
+
         if frame.get("type") == "query":
             return _queries.answer(self._session, frame["body"])
-        return known({})
+        return immediate({})
 
 
 def _request(stream: Stream, kind: str, body: Json, settle: Callable[[Response], bool]) -> asyncio.Future[bool]:

@@ -9,36 +9,41 @@ from ._errors import SwitchboardError
 from ._failover import PUSH_DEADLINE
 from ._frames import ENVELOPE_BYTES, Limits
 from ._options import RegistryPushOptions
-from ._pushes import BINARY, Push, PushResult, terms
+from ._pushes import BINARY, Push, PushResult, option_fields
+from ._reporting import ErrorReporter
 from ._send_queue import SendQueue
 from ._stream import Response, Stream
-from ._trouble import Trouble
 from ._waiting import in_time
 
-WAITING_MAX, WAITING_BYTES_MAX = 10_000, 32 << 20
-"""Limits of the pushes that wait for a place on the stream."""
+WAITING_MAX = 10_000
+"""Maximum number of pushes that wait for a place on the stream."""
+
+WAITING_BYTES_MAX = 32 << 20
+"""Maximum size of these pushes."""
 
 OPEN_BYTES = 8 << 20
 """Size of the open pushes at which no further one is sent. A renewal has to wait behind them."""
 
 
 @dataclass(eq=False)
-class Entry:
+class StreamPush:
     body: bytes
     payload: bytes | None
     """Binary payload. Any other one is in the body."""
     payload_bytes: int
     """Size of the payload as the carrier counts it."""
     response: asyncio.Future[Json | SwitchboardError] = field(default_factory=asyncio.Future)
-    sendings: int = 0
+    attempts: int = 0
 
     @staticmethod
-    def of(fields: Json, data: object, encoder: Encoder | None) -> "Entry":
+    def of(fields: Json, data: object, encoder: Encoder | None) -> "StreamPush":
         if isinstance(data, BINARY):
             payload = bytes(data)
-            return Entry(encode(fields), payload, (len(payload) + 2) // 3 * 4)
+            # The carrier counts a binary payload by its length in base64.
+            return StreamPush(encode(fields), payload, (len(payload) + 2) // 3 * 4)
+
         text = encode(data, encoder)
-        return Entry(b'%s,"data":%s}' % (encode(fields)[:-1], text), None, len(text))
+        return StreamPush(b'%s,"data":%s}' % (encode(fields)[:-1], text), None, len(text))
 
     @property
     def size(self) -> int:
@@ -46,9 +51,10 @@ class Entry:
 
     def excess(self, limits: Limits | None) -> SwitchboardError | None:
         """Refusal of a push that would get 413, or would make the carrier close the stream."""
+        size_max = limits.frame_bytes_max - ENVELOPE_BYTES if limits else WAITING_BYTES_MAX
         if limits and self.payload_bytes > limits.push_bytes_max:
             text = f"the payload of a push has {self.payload_bytes} bytes; at most {limits.push_bytes_max}"
-        elif self.size > (size_max := limits.frame_bytes_max - ENVELOPE_BYTES if limits else WAITING_BYTES_MAX):
+        elif self.size > size_max:
             text = f"a push has {self.size} bytes; at most {size_max}"
         else:
             return None
@@ -56,33 +62,39 @@ class Entry:
 
 
 class StreamPushes:
-    def __init__(self, trouble: Trouble, encoder: Encoder | None) -> None:
+    def __init__(self, reporter: ErrorReporter, encoder: Encoder | None) -> None:
         self._encoder = encoder
-        self._trouble, self._overflow = trouble, Trouble()
+        self._reporter = reporter
+        self._overflow = ErrorReporter()
         self._stream: Stream | None = None
         self._sender: Stream | None = None
         """Stream of all open pushes. A later stream gets none before these have their responses."""
-        self._queue = SendQueue[Entry]()
+        self._queue = SendQueue[StreamPush]()
 
     async def push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
         push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
         deadline = options.get("deadline")
         within = (PUSH_DEADLINE if deadline is None else deadline) + (options.get("timeout") or 0)
-        entry = self.submit({**receiver, **terms(options), "idempotency_key": push.key}, data)
+
+        entry = self.submit({**receiver, **option_fields(options), "idempotency_key": push.key}, data)
         try:
             await in_time(entry.response, within)
         finally:
             self.give_up(entry, f"within {within:g} s")
-        response, lost = entry.response.result(), entry.sendings > 1
+
+        response = entry.response.result()
+        lost = entry.attempts > 1
         try:
-            return push.failed(response, lost) if isinstance(response, SwitchboardError) else push.sent(response, lost)
+            if isinstance(response, SwitchboardError):
+                return push.failed(response, lost)
+            return push.sent(response, lost)
         except SwitchboardError as refusal:
-            self._trouble.note(f"push {refusal.code}", f"a push is refused: {refusal}")
+            self._reporter.note(f"push {refusal.code}", f"a push is refused: {refusal}")
             raise
 
-    def submit(self, fields: Json, data: object) -> Entry:
+    def submit(self, fields: Json, data: object) -> StreamPush:
         """Queues a push without a deadline, which the caller keeps with `give_up`."""
-        entry = Entry.of(fields, data, self._encoder)
+        entry = StreamPush.of(fields, data, self._encoder)
         self._admit(entry)
         return entry
 
@@ -109,7 +121,7 @@ class StreamPushes:
                 continue
 
             self._sender = stream
-            entry.sendings += 1
+            entry.attempts += 1
             stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
 
         if not self._queue.waiting:
@@ -124,7 +136,7 @@ class StreamPushes:
         for entry in self._queue.all():
             self.give_up(entry, "before the registry was closed")
 
-    def _admit(self, entry: Entry) -> None:
+    def _admit(self, entry: StreamPush) -> None:
         if self._refuse_excess(entry, self._stream.limits if self._stream else None):
             return
 
@@ -138,12 +150,12 @@ class StreamPushes:
         queue.append(entry)
         self.send()
 
-    def _refuse_excess(self, entry: Entry, limits: Limits | None) -> bool:
+    def _refuse_excess(self, entry: StreamPush, limits: Limits | None) -> bool:
         if excess := entry.excess(limits):
-            entry.response.set_result(excess if not entry.sendings else SwitchboardError("unknown", str(excess)))
+            entry.response.set_result(excess if not entry.attempts else SwitchboardError("unknown", str(excess)))
         return excess is not None
 
-    def _settle(self, stream: Stream, entry: Entry, response: Response) -> None:
+    def _settle(self, stream: Stream, entry: StreamPush, response: Response) -> None:
         if stream is not self._sender:
             return
 
@@ -159,7 +171,7 @@ class StreamPushes:
 
         self.send()
 
-    def give_up(self, entry: Entry, when: str) -> None:
+    def give_up(self, entry: StreamPush, when: str) -> None:
         """Ends the wait for a push. An open one keeps its place on the stream."""
         if entry.response.done():
             return
@@ -167,7 +179,7 @@ class StreamPushes:
         if entry in self._queue.waiting:
             self._queue.discard(entry)
 
-        if entry.sendings:
+        if entry.attempts:
             error = SwitchboardError("unknown", f"no response {when}")
         else:
             error = SwitchboardError("unavailable", f"no gateway took the push {when}")

@@ -24,7 +24,7 @@ def is_late(registration: Registration) -> bool:
     return time.monotonic() - registration._arrived > TAKEOVER
 
 
-class Rivals:
+class SocketsByUser:
     """Sockets of this process by user. Their order is certain, however late they are."""
 
     def __init__(self, registrations: Iterable[Registration]) -> None:

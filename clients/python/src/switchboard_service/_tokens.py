@@ -3,7 +3,7 @@
 import math
 import time
 from collections.abc import Iterable, Mapping
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import jwt
 
@@ -12,6 +12,11 @@ from ._users import UserId, user_name, user_names
 
 SECRET_BYTES_MIN = 32
 """Shortest secret that a gateway accepts."""
+
+
+class _SigningKey(NamedTuple):
+    algorithm: str
+    key: Any
 
 
 class TokenSigner:
@@ -76,6 +81,7 @@ class TokenSigner:
     def _sign(self, user: UserId, ttl: float, rights: Json) -> str:
         if not (name := user_name(user)):
             raise ValueError("user: missing or empty")
+
         subject = user if type(user) is int and user.bit_length() < 64 else name
         # Without `iat`, a gateway refuses every token of a user who was once logged out.
         now = time.time()
@@ -91,30 +97,31 @@ def escape_pattern(text: UserId) -> str:
     return text.replace("\\", "\\\\").replace("*", "\\*")
 
 
-def _signing_key(secret: str | bytes | None, private_key: str | bytes | None) -> tuple[str, Any]:
+def _signing_key(secret: str | bytes | None, private_key: str | bytes | None) -> _SigningKey:
     if private_key and not secret:
         return _private_key(_bytes(private_key))
+
     if private_key or not secret:
         raise ValueError("secret, private_key: exactly one of them is needed")
     if len(_bytes(secret)) < SECRET_BYTES_MIN:
         raise ValueError(f"secret: at least {SECRET_BYTES_MIN} bytes")
-    return "HS256", secret
+    return _SigningKey("HS256", secret)
 
 
-def _private_key(pem: bytes) -> tuple[str, Any]:
+def _private_key(pem: bytes) -> _SigningKey:
     # Only the extra `crypto` installs this package.
     from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
     match key := load_pem_private_key(pem, password=None):
         case rsa.RSAPrivateKey():
-            return "RS256", key
+            return _SigningKey("RS256", key)
         case ec.EllipticCurvePrivateKey(curve=ec.SECP256R1()):
-            return "ES256", key
+            return _SigningKey("ES256", key)
         case ec.EllipticCurvePrivateKey(curve=ec.SECP384R1()):
-            return "ES384", key
+            return _SigningKey("ES384", key)
         case ed25519.Ed25519PrivateKey():
-            return "EdDSA", key
+            return _SigningKey("EdDSA", key)
     raise ValueError("private_key: gateways accept no key of this type")
 
 

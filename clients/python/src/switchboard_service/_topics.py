@@ -10,8 +10,11 @@ from ._errors import SwitchboardError
 from ._registrations import Registration
 from ._waiting import pause
 
-TOPIC_BYTES_MAX, APP_TOPIC_BYTES_MAX = 128, 200
-"""Maximum size of a topic: in the default app, and in any other."""
+TOPIC_BYTES_MAX = 128
+"""Maximum size of a topic in the default app."""
+
+APP_TOPIC_BYTES_MAX = 200
+"""Maximum size of a topic in any other app."""
 
 NO_TEXT = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 """Control characters and lone surrogates."""
@@ -68,7 +71,8 @@ class Topics:
         if topic not in registration._topics:
             registration._topics.add(topic)
             room.members[registration.serial] = registration
-            room.sockets += not registration._is_hidden
+            if not registration._is_hidden:
+                room.sockets += 1
             self._changed(topic, room)
         return room
 
@@ -77,13 +81,15 @@ class Topics:
             registration._topics.remove(topic)
             room = self.rooms[topic]
             del room.members[registration.serial]
-            room.sockets -= not registration._is_hidden
+            if not registration._is_hidden:
+                room.sockets -= 1
             room.early.discard(registration)
             self._changed(topic, room)
 
     async def next_change(self, topic: str, within: float) -> None:
         """Waits until the subscribers of a topic change, or for a time."""
-        changed, watchers = asyncio.Event(), self._watchers.setdefault(topic, set())
+        changed = asyncio.Event()
+        watchers = self._watchers.setdefault(topic, set())
         watchers.add(changed)
         try:
             await pause(within, unless=changed)
@@ -97,22 +103,30 @@ class Topics:
         operations = []
         for topic in list(itertools.islice(self.unsent, most)):
             del self.unsent[topic]
-            self._sent ^= {topic}
             self.confirmed.discard(topic)
-            operations.append({"op": "join" if topic in self._sent else "leave", "topics": [topic]})
+
+            if topic in self._sent:
+                self._sent.remove(topic)
+                operations.append({"op": "leave", "topics": [topic]})
+            else:
+                self._sent.add(topic)
+                operations.append({"op": "join", "topics": [topic]})
         return operations
 
     def confirm(self, topic: str) -> set[Registration]:
         """Notes the success of a `join`. Returns the members that may have missed pushes."""
         self.confirmed.add(topic)
         room = self.rooms.get(topic, Room())
-        early, room.early = room.early, set()
+        early = room.early
+        room.early = set()
         return early
 
     def refuse(self, topic: str, refusal: SwitchboardError) -> set[Registration]:
         """Notes the failure of a `join`. Returns the members that took the topic for joined."""
         room = self.rooms.get(topic, Room())
-        room.refusal, early = refusal, room.early.copy()
+        room.refusal = refusal
+        early = room.early.copy()
+
         self._sent.discard(topic)
         self.unsent.pop(topic, None)
         for registration in self.members(topic):
@@ -123,6 +137,7 @@ class Topics:
         """Joins all topics in a new session."""
         for topic in self.confirmed & self.rooms.keys():
             self.rooms[topic].early.update(one for one in self.members(topic) if one._served)
+
         self.confirmed.clear()
         self._sent.clear()
         self.unsent = dict.fromkeys(self.rooms)
@@ -131,9 +146,11 @@ class Topics:
         room.version = next(self._versions)
         if not room.members:
             del self.rooms[topic]
+
         if bool(room.members) == (topic in self._sent):
             self.unsent.pop(topic, None)
         else:
             self.unsent[topic] = None
+
         for watcher in self._watchers.get(topic, ()):
             watcher.set()

@@ -12,7 +12,7 @@ import httpx
 from ._calls import CallResult, ClientCall
 from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster, Endpoint
-from ._gathering import Batch, Gatherer, Sender
+from ._gathering import Batch, BatchSender, Gatherer
 from ._pools import AsyncPools, Pools
 from ._reading import read_json
 
@@ -49,6 +49,7 @@ class Transport:
                 answer = _call_answer(self.pools.current().calls.send(request))
             except (httpx.RequestError, OSError, ValueError) as error:
                 answer = no_answer(error, changes=True)
+
             if not isinstance(result := call.settle(answer), int | float):
                 return result
             time.sleep(result)
@@ -61,9 +62,12 @@ class Transport:
 
     def _gather(self, call: Call[T], attempts: Attempts) -> object:
         """Makes one attempt, in one request with the pushes of other threads if there are any."""
-        gatherer, endpoint, item = self.pools.current().gatherer, attempts.endpoint, attempts.item
+        gatherer = self.pools.current().gatherer
+        endpoint = attempts.endpoint
+        item = attempts.item
         if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
             return self._send(call, attempts.request())
+
         with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
             if is_first:
                 batch.sender = self._send_batch(gatherer, batch, endpoint)
@@ -78,10 +82,11 @@ class Transport:
 
     def _send_batch(
         self, gatherer: Gatherer[threading.Event], batch: Batch[threading.Event], endpoint: Endpoint
-    ) -> Sender:
+    ) -> BatchSender:
         try:
             if hold := gatherer.hold(batch):
                 batch.due.wait(hold)
+
             if body := gatherer.start(batch):
                 call = _batch_call(batch.query, body)
                 response = self._send(call, endpoint.request(call, batch.left(), read=batch.left()))
@@ -128,7 +133,8 @@ class AsyncTransport:
 
     async def attempt(self, call: Call[T]) -> T:
         """Sends a call once, to the preferred process."""
-        return call.read(await self._send(call, self.cluster.preferred.request(call, self.cluster.attempt)), False)
+        request = self.cluster.preferred.request(call, self.cluster.attempt)
+        return call.read(await self._send(call, request), False)
 
     async def call_client(self, call: ClientCall) -> CallResult:
         """Carries out a call to a client, which reaches the client at most once. A cancellation
@@ -136,9 +142,11 @@ class AsyncTransport:
         while True:
             request = call.request()
             try:
-                answer = _call_answer(await (await self.pools.current()).calls.send(request))
+                pool = await self.pools.current()
+                answer = _call_answer(await pool.calls.send(request))
             except (httpx.RequestError, OSError, ValueError) as error:
                 answer = no_answer(error, changes=True)
+
             if not isinstance(result := call.settle(answer), int | float):
                 return result
             await asyncio.sleep(result)
@@ -151,14 +159,18 @@ class AsyncTransport:
 
     async def _gather(self, call: Call[T], attempts: Attempts) -> object:
         """Makes one attempt, in one request with the pushes of other tasks if there are any."""
-        gatherer, endpoint, item = (await self.pools.current()).gatherer, attempts.endpoint, attempts.item
+        gatherer = (await self.pools.current()).gatherer
+        endpoint = attempts.endpoint
+        item = attempts.item
         if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
             return await self._send(call, attempts.request())
+
         with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
             if is_first:
                 # The task begins after the tasks that are ready now, so their pushes join.
                 batch.task = asyncio.create_task(self._send_batch(gatherer, batch, endpoint))
                 batch.task.add_done_callback(lambda task: _ended(task, gatherer, batch))
+
             while not batch.has_answer(item):
                 await batch.changed.wait()
             return batch.answer(item) or await self._send(call, attempts.request())
@@ -170,6 +182,7 @@ class AsyncTransport:
             with suppress(TimeoutError):
                 async with asyncio.timeout(hold):
                     await batch.due.wait()
+
         if body := gatherer.start(batch):
             call = _batch_call(batch.query, body)
             try:
@@ -180,7 +193,8 @@ class AsyncTransport:
 
     async def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
-            response = await (await self.pools.current()).client.send(request, stream=call.streams)
+            pool = await self.pools.current()
+            response = await pool.client.send(request, stream=call.streams)
             if not response.is_success:
                 await response.aread()
             return _answer(call, response)
@@ -195,7 +209,7 @@ def _batch_call(query: str, body: bytes) -> Call[Any]:
     return Call("POST", path, lambda answer, _: answer, body=body, headers=headers, changes=True, streams=True)
 
 
-def _read_results(batch: Batch[threading.Event], response: httpx.Response) -> Sender:
+def _read_results(batch: Batch[threading.Event], response: httpx.Response) -> BatchSender:
     try:
         with closing(response):
             for part in response.iter_bytes():

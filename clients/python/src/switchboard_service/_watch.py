@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncGenerator, Generator, Iterator
+from typing import NamedTuple
 
 import httpx
 
@@ -57,6 +58,7 @@ class _Position:
             return None
         if error.code != "compacted":
             raise error
+
         gap = Compacted(error.body["oldest_revision"])
         self._mark = gap.mark
         return gap
@@ -96,11 +98,13 @@ class Watch(_Position):
             elif opened is not None:
                 with contextlib.suppress(httpx.RequestError, OSError):
                     yield from self._follow(opened)
+
             time.sleep(self._pause())
 
     def _follow(self, stream: httpx.Response) -> Iterator[Change | Compacted]:
         """Events of one stream. After a fork, the stream stays with the parent."""
-        owner, chunks = this_process(), stream.iter_bytes()
+        owner = this_process()
+        chunks = stream.iter_bytes()
         try:
             while owner == this_process() and (chunk := next(chunks, None)) is not None:
                 yield from self._events(chunk)
@@ -126,7 +130,8 @@ class AsyncWatch(_Position):
                 yield opened
             elif opened is not None:
                 # The stream stays with the process and the event loop that have opened it.
-                owner, chunks = _reader(), opened.aiter_bytes()
+                owner = _reader()
+                chunks = opened.aiter_bytes()
                 try:
                     with contextlib.suppress(httpx.RequestError, OSError):
                         while owner == _reader() and (chunk := await anext(chunks, None)) is not None:
@@ -135,10 +140,16 @@ class AsyncWatch(_Position):
                 finally:
                     if owner == _reader():
                         await opened.aclose()
-                    elif owner[0] != this_process():
+                    elif owner.process != this_process():
                         abandon(chunks)
+
             await asyncio.sleep(self._pause())
 
 
-def _reader() -> tuple[Process, asyncio.AbstractEventLoop]:
-    return this_process(), asyncio.get_running_loop()
+class _Reader(NamedTuple):
+    process: Process
+    loop: asyncio.AbstractEventLoop
+
+
+def _reader() -> _Reader:
+    return _Reader(this_process(), asyncio.get_running_loop())

@@ -35,14 +35,17 @@ class WebhookVerifier:
     def verify(self, body: bytes, headers: Headers) -> Any:
         """Returns the JSON of a genuine request, or raises an error with the code `signature`.
         `body` is as it was received."""
-        message, timestamp = _header(headers, "webhook-id"), _header(headers, "webhook-timestamp")
+        message = _header(headers, "webhook-id")
+        timestamp = _header(headers, "webhook-timestamp")
         offered = _header(headers, "webhook-signature").split(b" ")
         if not re.fullmatch(rb"\d{1,12}", timestamp) or abs(time.time() - int(timestamp)) > self._tolerance:
             raise SwitchboardError("signature", "webhook-timestamp is not recent")
+
         signed = b".".join([message, timestamp, body])
         expected = [b"v1," + base64.b64encode(hmac.digest(key, signed, "sha256")) for key in self._keys]
         if not any(hmac.compare_digest(one, other) for one in expected for other in offered):
             raise SwitchboardError("signature", "no signature matches")
+
         return read_json(body)
 
     def events(self, body: bytes, headers: Headers) -> list[Change | Compacted]:

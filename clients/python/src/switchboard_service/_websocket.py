@@ -58,14 +58,18 @@ class WebSocket(asyncio.Protocol):
         self.is_closed = False
         self.heard = time.monotonic()
         """Time of the latest incoming bytes."""
+
         self._uri = parse_uri(f"ws{endpoint.url.removeprefix('http')}{path}")
         self._headers = {name: value for name, value in endpoint.headers.items() if name != "Content-Type"}
-        self._on_message, self._on_close = on_message, on_close
+        self._on_message = on_message
+        self._on_close = on_close
+
         self._protocol = ClientProtocol(self._uri, max_size=MESSAGE_BYTES_MAX, logger=_logger)
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._fragments: list[Frame] = []
-        self._is_flush_due = self._is_timer_set = False
+        self._is_flush_due = False
+        self._is_timer_set = False
 
     async def connect(self, tls: ssl.SSLContext) -> None:
         """Starts the handshake. Any failure goes to `on_close`."""
@@ -74,6 +78,7 @@ class WebSocket(asyncio.Protocol):
             for name, value in self._headers.items():
                 request.headers[name] = value.decode()
             self._protocol.send_request(request)
+
             secure = tls if self._uri.secure else None
             await self._loop.create_connection(lambda: self, self._uri.host, self._uri.port, ssl=secure)
         except Exception as error:
@@ -85,6 +90,7 @@ class WebSocket(asyncio.Protocol):
         name = self._transport.get_extra_info("sockname") if self._transport else None
         if not name:
             return None
+
         host, port = name[:2]
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -92,7 +98,12 @@ class WebSocket(asyncio.Protocol):
         """Queues a message. The messages of one turn of the loop share a system call."""
         if self.is_closed or self._protocol.state is not State.OPEN:
             return
-        (self._protocol.send_binary if is_binary else self._protocol.send_text)(message)
+
+        if is_binary:
+            self._protocol.send_binary(message)
+        else:
+            self._protocol.send_text(message)
+
         if can_wait and not self._is_timer_set:
             self._is_timer_set = True
             self._loop.call_later(WRITE_DELAY, self._flush_late)
@@ -122,6 +133,7 @@ class WebSocket(asyncio.Protocol):
         if self.is_closed:
             transport.abort()
             return
+
         self._transport = transport
         _sockets.add(self)
         self.flush()
@@ -159,7 +171,8 @@ class WebSocket(asyncio.Protocol):
         elif frame.opcode is not Opcode.PONG:
             self._fragments.append(frame)
             if frame.fin:
-                parts, self._fragments = self._fragments, []
+                parts = self._fragments
+                self._fragments = []
                 self._on_message(b"".join(part.data for part in parts), parts[0].opcode is Opcode.BINARY)
 
     def _flush_late(self) -> None:
@@ -174,6 +187,7 @@ class WebSocket(asyncio.Protocol):
     def _end(self, reason: SwitchboardError) -> None:
         if self.is_closed:
             return
+
         self.flush()
         self.is_closed = True
         _sockets.discard(self)
@@ -183,8 +197,10 @@ class WebSocket(asyncio.Protocol):
 
 
 def _refusal(response: Response) -> SwitchboardError:
-    status, text = response.status_code, bytes(response.body or b"").decode(errors="replace")
+    status = response.status_code
+    text = bytes(response.body or b"").decode(errors="replace")
     with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError):
         return error_of(json.loads(text), changes=False, status=status)
+
     message = f"status {status}, not from Switchboard: {text[:EXCERPT_MAX]!r}"
     return SwitchboardError(FOREIGN_CODES.get(status, "unavailable"), message, status)

@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from ._clients import Message
 from ._encoding import Json, plain_payload
@@ -17,8 +17,11 @@ REMEMBERED_MAX = 65_536
 TIMEOUT_MS = 1900
 """`timeout_ms` of a push from a release that does not send it: 2 s, less the way back."""
 
-OVERDUE_MAX, TOO_SLOW = 1024, 4130
-"""Writes that may wait for one socket beyond their timeout, and the close code after that."""
+OVERDUE_MAX = 1024
+"""Writes that may wait for one socket beyond their timeout."""
+
+TOO_SLOW = 4130
+"""Close code of a socket at that limit."""
 
 PROCESS = 0
 """Serial under which the messages to the process itself are remembered."""
@@ -35,13 +38,21 @@ Started = Sequence[tuple[Registration | None, Write]]
 Summary = Callable[[list[Json]], Json]
 """Answer to a push, from the receipts of its targets."""
 
+WriteKey = tuple[str, int]
+"""ID of a push, and the serial of a socket."""
+
+
+class _RememberedWrite(NamedTuple):
+    fingerprint: bytes
+    task: asyncio.Task[Json]
+
 
 class Writes:
     """Recent writes of one server."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._remembered: OrderedDict[tuple[str, int], tuple[bytes, asyncio.Task[Json]]] = OrderedDict()
+        self._remembered: OrderedDict[WriteKey, _RememberedWrite] = OrderedDict()
 
     def start(self, push: Json, targets: Sequence[Target], answer: Summary) -> Coroutine[Any, Any, Json]:
         """Starts the writes at once, which keeps pushes in order."""
@@ -61,12 +72,15 @@ class Writes:
             return self._once(key, fingerprint, lambda: self._write(registration, own, push, within))
 
         writes = [(registration, start(registration, topic)) for registration, topic in targets]
-        return (self._queued if push.get("ack") == "none" else _await)(writes, within, answer)
+        if push.get("ack") == "none":
+            return self._queued(writes, within, answer)
+        return _await(writes, within, answer)
 
     def to_process(self, push: Json, handle: Callable[[Message], Coroutine[Any, Any, Json]]) -> bool:
         """Starts the handler of a message to the process. False: the ID is that of other data."""
         message, fingerprint = _content(push)
-        return isinstance(self._once((push["id"], PROCESS), fingerprint, lambda: handle(message)), asyncio.Task)
+        write = self._once((push["id"], PROCESS), fingerprint, lambda: handle(message))
+        return isinstance(write, asyncio.Task)
 
     async def _queued(self, writes: Started, within: float, answer: Summary) -> Json:
         """Answer for a sender that waits for no socket. Overdue writes are still counted."""
@@ -86,14 +100,13 @@ class Writes:
         self._session.skip(registration)
         return {"status": "fenced"}
 
-    def _once(
-        self, key: tuple[str, int], fingerprint: bytes | None, write: Callable[[], Coroutine[Any, Any, Json]]
-    ) -> Write:
+    def _once(self, key: WriteKey, fingerprint: bytes | None, write: Callable[[], Coroutine[Any, Any, Json]]) -> Write:
         if earlier := self._remembered.get(key):
-            return earlier[1] if earlier[0] == fingerprint else {"status": "refused"}
+            return earlier.task if earlier.fingerprint == fingerprint else {"status": "refused"}
+
         task = self._session.background.start(write())
         if fingerprint:
-            self._remembered[key] = fingerprint, task
+            self._remembered[key] = _RememberedWrite(fingerprint, task)
             if len(self._remembered) > REMEMBERED_MAX:
                 self._remembered.popitem(last=False)
         return task
@@ -103,9 +116,11 @@ class Writes:
         if not self._session.serves(registration):
             self._remembered.pop((push["id"], registration.serial), None)
             return self._fenced(registration)
+
         client = registration._client
         if not (push.get("ack") == "client" and hasattr(client, "ask")):
             return {"status": "written" if await client.push(message) else "gone"}
+
         try:
             async with asyncio.timeout(within):
                 reply = await client.ask(message)
@@ -137,9 +152,11 @@ async def _await(writes: Started, within: float, answer: Summary) -> Json:
     # Most writes are done in their first step, which precedes this one.
     if tasks := [write for _, write in writes if isinstance(write, asyncio.Task) and not write.done()]:
         await asyncio.wait(tasks, timeout=within)
+
     for registration, write in writes:
         if registration and isinstance(write, asyncio.Task) and not write.done():
             _count_overdue(registration, write)
+
     return answer([_receipt(write) or {"status": "timeout"} for _, write in writes])
 
 

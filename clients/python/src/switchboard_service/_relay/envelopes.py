@@ -9,11 +9,16 @@ from dataclasses import dataclass, field
 MESSAGE_BYTES_MAX = 45_000
 """Maximum size of the messages in one push. In base64 it is below any `--push-bytes-max`."""
 
-PARTS_BYTES_MAX, PARTS_SECONDS = 128 << 20, 60.0
-"""Limits of incomplete messages: their total size, and the time since the latest part."""
+PARTS_BYTES_MAX = 128 << 20
+"""Maximum total size of incomplete messages."""
 
-WHOLE, PART, MISSED = 0, 1, 2
-"""Kinds of records. A receiver skips any other kind."""
+PARTS_SECONDS = 60.0
+"""Time for which an incomplete message waits for its next part."""
+
+# Kinds of records. A receiver skips any other kind.
+WHOLE = 0
+PART = 1
+MISSED = 2
 
 HEAD = struct.Struct("!BI")
 """Kind of a record, and the length of its content."""
@@ -25,7 +30,9 @@ PART_HEAD = struct.Struct("!12sII")
 def records_of(message: bytes) -> list[bytes]:
     if len(message) <= MESSAGE_BYTES_MAX:
         return [HEAD.pack(WHOLE, len(message)) + message]
-    name, starts = os.urandom(12), range(0, len(message), MESSAGE_BYTES_MAX)
+
+    name = os.urandom(12)
+    starts = range(0, len(message), MESSAGE_BYTES_MAX)
     parts = (
         PART_HEAD.pack(name, index, len(starts)) + message[start : start + MESSAGE_BYTES_MAX]
         for index, start in enumerate(starts)
@@ -62,9 +69,11 @@ class Reader:
         try:
             while end < len(envelope):
                 kind, length = HEAD.unpack_from(envelope, end)
-                start, end = end + HEAD.size, end + HEAD.size + length
+                start = end + HEAD.size
+                end = start + length
                 if end > len(envelope):
                     raise ValueError("a record is longer than its envelope")
+
                 if kind == WHOLE:
                     yield envelope[start:end]
                 elif kind == PART and (message := self._add(envelope[start:end])) is not None:
@@ -80,6 +89,7 @@ class Reader:
             name, oldest = next(iter(self._incomplete.items()))
             if self._size <= PARTS_BYTES_MAX and time.monotonic() < oldest.expires:
                 return
+
             self._size -= self._incomplete.pop(name).size
             self._on_incomplete()
 
@@ -87,9 +97,11 @@ class Reader:
         name, index, count = PART_HEAD.unpack_from(record)
         message = self._incomplete.pop(name, None) or _Incomplete()
         message.parts[index] = record[PART_HEAD.size :]
+
         if len(message.parts) >= count:
             self._size -= message.size
             return b"".join(part for _, part in sorted(message.parts.items()))
+
         message.size += len(record)
         message.expires = time.monotonic() + PARTS_SECONDS
         self._size += len(record)

@@ -15,7 +15,7 @@ from .._errors import SwitchboardError
 from .._send_queue import SendQueue
 from .._waiting import pause, running_loop
 from .envelopes import MESSAGE_BYTES_MAX, notice_of, records_of
-from .losses import Losses
+from .losses import LossReporter
 from .settings import RelaySettings
 
 BYTES_MAX = 64 << 20
@@ -27,8 +27,11 @@ CONGESTED_BYTES = 8 << 20
 RECORD_COST = 64
 """Bytes that a record counts beside its content, so that the limit also bounds tiny messages."""
 
-OPEN_MAX, OPEN_BYTES = 1000, 4 << 20
-"""Number and size of the pushes in flight at which no further one is sent."""
+OPEN_MAX = 1000
+"""Maximum number of pushes in flight."""
+
+OPEN_BYTES = 4 << 20
+"""Size of the pushes in flight at which no further one is sent."""
 
 TOPICS_MAX = 256
 """Maximum number of topics of a push."""
@@ -36,8 +39,11 @@ TOPICS_MAX = 256
 JOIN_TIMEOUT_MS = 5000
 """Time for a receiver to join a topic. It outlasts the wait for an outage."""
 
-FLUSH, STALL = 2.0, 1.0
-"""Seconds without a response after which `close` gives up, and after which no sender waits."""
+FLUSH = 2.0
+"""Seconds without a response after which `close` gives up."""
+
+STALL = 1.0
+"""Seconds without a response after which no sender waits."""
 
 T = TypeVar("T")
 
@@ -58,7 +64,7 @@ class Receipt:
 
 
 @dataclass(eq=False, slots=True)
-class _Ticket:
+class _PendingReceipt:
     """State of a message that has a receipt, or several parts."""
 
     parts: int
@@ -68,17 +74,18 @@ class _Ticket:
 
 
 @dataclass(eq=False, slots=True)
-class Parcel:
+class OutgoingBatch:
     """Records of one push."""
 
     topics: tuple[str, ...]
-    terms: Json
+    options: Json
     queued: float
     records: list[bytes] = field(default_factory=list)
-    tickets: list[_Ticket] = field(default_factory=list)
+    pending_receipts: list[_PendingReceipt] = field(default_factory=list)
     size: int = 0
 
 
+# Fields of each kind of push. Some are equal, so the identity of the object tells the kind.
 _UNAWAITED: Json = {"ack": "none"}
 _UNAWAITED_EXACTLY: Json = {"ack": "none", "fallback": None}
 _AWAITED: Json = {}
@@ -94,16 +101,19 @@ class Outbox:
     def __init__(self, settings: RelaySettings) -> None:
         self.settings = settings
         self.loop = asyncio.get_running_loop()
-        self._losses = Losses(settings.on_error)
+        self._losses = LossReporter(settings.on_error)
         self._context = contextvars.Context()
+
         self._lock = threading.RLock()
-        self._queue = SendQueue[Parcel]()
-        self._joining: dict[str, dict[_Ticket, tuple[str, ...]]] = {}
+        self._queue = SendQueue[OutgoingBatch]()
+        self._joining: dict[str, dict[_PendingReceipt, tuple[str, ...]]] = {}
         """Open requests that make their receivers join a topic, each with its own topics."""
-        self._untold: set[str] = set()
+        self._loss_topics: set[str] = set()
         """Topics whose processes have not been told of a loss."""
-        self._relief: Future[None] | None = None
-        self._is_feed_due = self._is_closed = False
+
+        self._congestion_end: Future[None] | None = None
+        self._is_transmit_due = False
+        self._is_closed = False
         self._progress = time.monotonic()
         """Time of the latest response, or of the first message after a pause."""
         self._settled = asyncio.Event()
@@ -130,11 +140,12 @@ class Outbox:
         """Wait that keeps a fast sender from filling the outbox, unless the cluster is silent."""
         if self._queue.size < CONGESTED_BYTES or time.monotonic() - self._progress > STALL:
             return None
+
         with self._lock:
-            if self._relief is None and not self._is_closed:
-                self._relief = promise()
-                self._schedule(lambda: self.loop.call_later(STALL, self._relieve))
-            return self._relief
+            if self._congestion_end is None and not self._is_closed:
+                self._congestion_end = promise()
+                self._schedule(lambda: self.loop.call_later(STALL, self._end_congestion))
+            return self._congestion_end
 
     def lose(self, code: str, text: str, messages: int = 1) -> None:
         """Reports a loss to the application."""
@@ -148,50 +159,54 @@ class Outbox:
             self._schedule(change)
 
     def _transmit(self) -> None:
-        """Sends the parcels of `_take`, and later passes each to `_settle`."""
+        """Sends the batches of `_take`, and later passes each to `_settle`."""
         raise NotImplementedError
 
-    def _may_send(self, parcel: Parcel) -> bool:
-        """Whether the next parcel may go. If not, the subclass calls `_feed_soon` later."""
+    def _may_send(self, batch: OutgoingBatch) -> bool:
+        """Whether the next batch may go. If not, the subclass calls `_transmit_soon` later."""
         return True
 
-    def _take(self) -> list[Parcel]:
+    def _take(self) -> list[OutgoingBatch]:
         with self._lock:
             return self._queue.take_batch(OPEN_MAX, OPEN_BYTES, self._may_send)
 
-    def _fields(self, parcel: Parcel) -> Json:
+    def _fields(self, batch: OutgoingBatch) -> Json:
         settings = self.settings
-        return {"sessions_of": parcel.topics, "fallback": settings.base, "event": settings.event, **parcel.terms}
+        return {"sessions_of": batch.topics, "fallback": settings.base, "event": settings.event, **batch.options}
 
-    def _settle(self, parcel: Parcel, response: Json | SwitchboardError) -> None:
+    def _settle(self, batch: OutgoingBatch, response: Json | SwitchboardError) -> None:
         self._progress = time.monotonic()
-        self._finish(parcel, response)
-        if self._untold and isinstance(response, dict):
-            self._tell_receivers()
-        if self._queue.waiting:
-            self._feed_soon()
+        self._finish(batch, response)
 
-    def _owe(self, topics: Iterable[str]) -> None:
+        if self._loss_topics and isinstance(response, dict):
+            self._send_loss_notice()
+        if self._queue.waiting:
+            self._transmit_soon()
+
+    def _queue_loss_notice(self, topics: Iterable[str]) -> None:
         """Notes that the processes of these topics must learn of a loss."""
         with self._lock:
-            self._untold.update(topics)
-            if len(self._untold) > TOPICS_MAX:
-                self._untold = {self.settings.base}
+            self._loss_topics.update(topics)
+            if len(self._loss_topics) > TOPICS_MAX:
+                self._loss_topics = {self.settings.base}
 
-    def _tell_receivers(self) -> None:
+    def _send_loss_notice(self) -> None:
         with self._lock:
-            if not self._untold or self._is_closed:
+            if not self._loss_topics or self._is_closed:
                 return
-            topics = tuple(self._untold)
-            self._untold.clear()
+
+            topics = tuple(self._loss_topics)
+            self._loss_topics.clear()
             self._append([notice_of(topics)], topics, _NOTIFYING, None)
-        self._feed_soon()
+
+        self._transmit_soon()
 
     def _drop_waiting(self, queued_before: float, cause: SwitchboardError) -> None:
         with self._lock:
-            parcels = self._queue.take_batch(may_take=lambda parcel: parcel.queued <= queued_before)
-        for parcel in parcels:
-            self._finish(parcel, cause)
+            batches = self._queue.take_batch(may_take=lambda batch: batch.queued <= queued_before)
+
+        for batch in batches:
+            self._finish(batch, cause)
 
     async def _flush(self) -> None:
         """Refuses further messages, and waits for the earlier ones as long as responses come."""
@@ -206,27 +221,32 @@ class Outbox:
         """Refuses further messages, and reports those that wait."""
         with self._lock:
             self._is_closed = True
+
         self._drop_waiting(time.monotonic(), SwitchboardError("unavailable", "the process has stopped sending"))
-        self._relieve()
+        self._end_congestion()
 
     def _put(
-        self, message: bytes, topics: tuple[str, ...], terms: Json, future: Future[Receipt] | None, joins: str | None
+        self, message: bytes, topics: tuple[str, ...], options: Json, future: Future[Receipt] | None, joins: str | None
     ) -> None:
         if not 0 < len(topics) <= TOPICS_MAX:
             raise ValueError(f"a message has 1 to {TOPICS_MAX} topics")
+
         records = records_of(message)
-        ticket = _Ticket(len(records), future, joins) if future or len(records) > 1 else None
+        pending = _PendingReceipt(len(records), future, joins) if future or len(records) > 1 else None
+
         with self._lock:
             refusal = self._refusal(len(message))
             if not refusal:
-                self._append(records, self._widened(topics) if self._joining else topics, terms, ticket)
-                if ticket and joins:
-                    self._joining.setdefault(joins, {})[ticket] = topics
+                self._append(records, self._widened(topics) if self._joining else topics, options, pending)
+                if pending and joins:
+                    self._joining.setdefault(joins, {})[pending] = topics
+
         if not refusal:
-            self._feed_soon()
+            self._transmit_soon()
             return
-        if not _is_probe(terms):
-            self._owe(topics)
+
+        if not _is_probe(options):
+            self._queue_loss_notice(topics)
             self.lose(refusal.code, str(refusal))
         if future:
             future.set_result(Receipt(error=refusal))
@@ -239,77 +259,86 @@ class Outbox:
         return SwitchboardError("unavailable", "the process has stopped sending") if self._is_closed else None
 
     def _widened(self, topics: tuple[str, ...]) -> tuple[str, ...]:
+        """Adds the topics of the processes that are about to join one of these topics."""
         wide = dict.fromkeys(topics)
         for topic in topics:
             for others in set(self._joining.get(topic, {}).values()):
                 wide.update(dict.fromkeys(others))
         return tuple(wide) if len(wide) <= TOPICS_MAX else (self.settings.base,)
 
-    def _append(self, records: list[bytes], topics: tuple[str, ...], terms: Json, ticket: _Ticket | None) -> None:
+    def _append(
+        self, records: list[bytes], topics: tuple[str, ...], options: Json, pending: _PendingReceipt | None
+    ) -> None:
         if not self._queue.size:
             self._progress = time.monotonic()
+
         for record in records:
             size = len(record) + RECORD_COST
-            last = self._queue.last_waiting()
-            if not last or last.topics != topics or last.terms is not terms or last.size + size > MESSAGE_BYTES_MAX:
-                last = Parcel(topics, terms, time.monotonic())
+            last = self._queue.newest
+            if not last or last.topics != topics or last.options is not options or last.size + size > MESSAGE_BYTES_MAX:
+                last = OutgoingBatch(topics, options, time.monotonic())
                 self._queue.append(last)
 
             last.records.append(record)
             last.size += size
             self._queue.count_growth(size)
-            if ticket:
-                last.tickets.append(ticket)
+            if pending:
+                last.pending_receipts.append(pending)
 
-    def _finish(self, parcel: Parcel, response: Json | SwitchboardError) -> None:
+    def _finish(self, batch: OutgoingBatch, response: Json | SwitchboardError) -> None:
         with self._lock:
-            self._queue.discard(parcel)
+            self._queue.discard(batch)
         self._settled.set()
-        if (loss := _loss_of(response)) and not _is_probe(parcel.terms):
-            self._report(parcel, loss)
-        for ticket in parcel.tickets:
-            ticket.receipt.error = ticket.receipt.error or loss
-            if isinstance(response, dict):
-                ticket.receipt.sessions = list({*ticket.receipt.sessions, *response.get("sessions", ())})
-            ticket.parts -= 1
-            if not ticket.parts:
-                self._redeem(ticket)
-        if self._relief and self._queue.size < CONGESTED_BYTES:
-            self._relieve()
 
-    def _report(self, parcel: Parcel, loss: SwitchboardError) -> None:
+        if (loss := _loss_of(response)) and not _is_probe(batch.options):
+            self._report(batch, loss)
+
+        for pending in batch.pending_receipts:
+            pending.receipt.error = pending.receipt.error or loss
+            if isinstance(response, dict):
+                pending.receipt.sessions = list({*pending.receipt.sessions, *response.get("sessions", ())})
+            pending.parts -= 1
+            if not pending.parts:
+                self._resolve(pending)
+
+        if self._congestion_end and self._queue.size < CONGESTED_BYTES:
+            self._end_congestion()
+
+    def _report(self, batch: OutgoingBatch, loss: SwitchboardError) -> None:
         # The cluster itself tells a process that has not answered.
         if loss.code in ("unavailable", "unknown"):
-            self._owe(parcel.topics)
-        if parcel.terms is _NOTIFYING:
+            self._queue_loss_notice(batch.topics)
+        if batch.options is _NOTIFYING:
             return
 
-        counted = sum(ticket.receipt.error is not None for ticket in parcel.tickets)
-        if messages := len(parcel.records) - counted:
+        counted = sum(pending.receipt.error is not None for pending in batch.pending_receipts)
+        if messages := len(batch.records) - counted:
             self._losses.add(loss, messages)
 
-    def _redeem(self, ticket: _Ticket) -> None:
-        if ticket.joins:
+    def _resolve(self, pending: _PendingReceipt) -> None:
+        if pending.joins:
             with self._lock:
-                del self._joining[ticket.joins][ticket]
-                if not self._joining[ticket.joins]:
-                    del self._joining[ticket.joins]
-        if ticket.future:
-            ticket.future.set_result(ticket.receipt)
+                del self._joining[pending.joins][pending]
+                if not self._joining[pending.joins]:
+                    del self._joining[pending.joins]
 
-    def _relieve(self) -> None:
+        if pending.future:
+            pending.future.set_result(pending.receipt)
+
+    def _end_congestion(self) -> None:
         with self._lock:
-            relief, self._relief = self._relief, None
-        if relief:
-            relief.set_result(None)
+            congestion_end = self._congestion_end
+            self._congestion_end = None
+        if congestion_end:
+            congestion_end.set_result(None)
 
-    def _feed_soon(self) -> None:
-        if not self._is_feed_due:
-            self._is_feed_due = True
-            self._schedule(self._feed)
+    def _transmit_soon(self) -> None:
+        if not self._is_transmit_due:
+            self._is_transmit_due = True
+            self._schedule(self._transmit_now)
 
-    def _feed(self) -> None:
-        self._is_feed_due = False
+    def _transmit_now(self) -> None:
+        self._is_transmit_due = False
         self._transmit()
 
     def _schedule(self, callback: Callable[[], object]) -> None:
@@ -330,5 +359,5 @@ def _loss_of(response: Json | SwitchboardError) -> SwitchboardError | None:
     return None
 
 
-def _is_probe(terms: Json) -> bool:
-    return terms is _PROBING or terms is _PROBING_EXACTLY
+def _is_probe(options: Json) -> bool:
+    return options is _PROBING or options is _PROBING_EXACTLY

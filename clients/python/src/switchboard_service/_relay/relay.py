@@ -16,16 +16,16 @@ from .._encoding import Json
 from .._errors import SwitchboardError
 from .._failover import PUSH_DEADLINE
 from .._pools import this_process
-from .._stream_pushes import Entry
 from .._pushes import Offline
 from .._registrations import Registration
 from .._registry import Registry
+from .._reporting import log
 from .._stream_link import StreamLink
+from .._stream_pushes import StreamPush
 from .._topics import Room
-from .._trouble import log
 from .._writes import REMEMBERED_MAX
 from .envelopes import Reader
-from .outbox import Outbox, Parcel
+from .outbox import Outbox, OutgoingBatch
 from .settings import RelaySettings
 from .users import Identity
 
@@ -78,9 +78,12 @@ class Relay(Outbox):
             reattach=settings.reattach,
             gateway=settings.gateway,
         )
+
         self._runtime = self.registry._start()
         self._runtime.deliveries.on_envelope = self._receive
-        self._session, self._link = self._runtime.session, cast(StreamLink, self._runtime.link)
+        self._session = self._runtime.session
+        self._link = cast(StreamLink, self._runtime.link)
+
         self._on_message = on_message
         self._reader = Reader(
             lambda: self.lose("incomplete", "a large message has arrived only in part"),
@@ -88,10 +91,12 @@ class Relay(Outbox):
         )
         self._received: OrderedDict[str, None] = OrderedDict()
         """IDs of the latest pushes, which their senders may repeat."""
+
         self._keys = map(f"{uuid.uuid4().hex}-{{}}".format, itertools.count())
-        self._in_flight: dict[Entry, float] = {}
-        """Pushes without a response, each with its deadline."""
+        self._in_flight: dict[StreamPush, float] = {}
+        """Pushes without a response, each with its deadline, or with 0 once that has passed."""
         self._join_wait: asyncio.Task[None] | None = None
+
         self._process = self.guest(_Process(on_missed), hidden=True)
         self._own_topics = [self.hold(settings.base), self.hold(settings.address(self.name))]
         self._session.background.start(self._report_ends())
@@ -179,6 +184,7 @@ class Relay(Outbox):
         """Joins a topic at once. Returns the wait for its confirmation, if that is needed."""
         if not self._session.is_open(registration):
             return None
+
         room = self._session.enter(registration, topic)
         if self._session.is_confirmed(registration, topic):
             return None
@@ -205,30 +211,34 @@ class Relay(Outbox):
 
     def _transmit(self) -> None:
         deadline = time.monotonic() + PUSH_DEADLINE
-        for parcel in self._take():
-            fields = self._fields(parcel)
+        for batch in self._take():
+            fields = self._fields(batch)
             fields["idempotency_key"] = next(self._keys)
-            entry = self._link.pushes.submit(fields, b"".join(parcel.records))
+            entry = self._link.pushes.submit(fields, b"".join(batch.records))
             self._in_flight[entry] = deadline
-            entry.response.add_done_callback(partial(self._responded, parcel, entry))
+            entry.response.add_done_callback(partial(self._responded, batch, entry))
+
         self._link.pushes.write_now()
 
-    def _may_send(self, parcel: Parcel) -> bool:
+    def _may_send(self, batch: OutgoingBatch) -> bool:
         """Holds a message to a topic that this process is joining, so that a reply finds it."""
         if self._join_wait:
             return False
-        if joining := next(filter(self._session.is_joining, parcel.topics), None):
-            self._join_wait = self._session.background.start(self._feed_after(joining))
+
+        if joining := next(filter(self._session.is_joining, batch.topics), None):
+            self._join_wait = self._session.background.start(self._transmit_after_join(joining))
         return not joining
 
-    async def _feed_after(self, topic: str) -> None:
+    async def _transmit_after_join(self, topic: str) -> None:
         await self._session.until(lambda: not self._session.is_joining(topic))
         self._join_wait = None
-        self._feed_soon()
+        self._transmit_soon()
 
-    def _responded(self, parcel: Parcel, entry: Entry, response: asyncio.Future[Json | SwitchboardError]) -> None:
+    def _responded(
+        self, batch: OutgoingBatch, entry: StreamPush, response: asyncio.Future[Json | SwitchboardError]
+    ) -> None:
         del self._in_flight[entry]
-        self._settle(parcel, response.result())
+        self._settle(batch, response.result())
 
     async def _keep_sweeping(self) -> None:
         try:
@@ -237,19 +247,22 @@ class Relay(Outbox):
                 self._reader.expire()
                 self._expire_pushes()
                 if self.is_attached:
-                    self._tell_receivers()
+                    self._send_loss_notice()
         finally:
             # The end of the loop cancels this task.
             self._shut()
 
     def _expire_pushes(self) -> None:
         # The extra interval lets a loop that was blocked read its responses first.
-        now, when = time.monotonic(), f"within {PUSH_DEADLINE:g} s"
+        now = time.monotonic()
+        when = f"within {PUSH_DEADLINE:g} s"
+
         overdue = [entry for entry, deadline in self._in_flight.items() if not deadline]
         for entry in overdue:
             self._link.pushes.give_up(entry, when)
         if overdue:
             self._drop_waiting(now - PUSH_DEADLINE, SwitchboardError("unavailable", f"no gateway took the push {when}"))
+
         self._in_flight.update({entry: 0 for entry, deadline in self._in_flight.items() if deadline <= now})
 
     # Incoming pushes
@@ -264,9 +277,11 @@ class Relay(Outbox):
     def _receive(self, push: Json) -> Answer | Json:
         if self.drops_published(push):
             return TAKEN
+
         envelope = push.get("data")
         if push.get("event") != self.settings.event or not isinstance(envelope, bytes) or self._is_repeated(push):
             return TAKEN
+
         waits = []
         try:
             for message in self._reader.messages(envelope):
@@ -274,6 +289,7 @@ class Relay(Outbox):
                     waits.append(wait)
         except ValueError as error:
             self.lose("invalid", f"an envelope is malformed: {error}")
+
         return _taken_after(waits) if waits else TAKEN
 
     def _pass_on(self, message: bytes) -> asyncio.Future[object] | None:
@@ -287,6 +303,7 @@ class Relay(Outbox):
     def _is_repeated(self, push: Json) -> bool:
         if push["id"] in self._received:
             return True
+
         if push.get("keyed"):
             self._received[push["id"]] = None
             if len(self._received) > REMEMBERED_MAX:

@@ -1,4 +1,4 @@
-"""Outbox of a process without a session, which sends one HTTP batch at a time."""
+"""Outbox of a process without a session, which sends one HTTP request at a time."""
 
 import asyncio
 import base64
@@ -9,11 +9,11 @@ from .._errors import SwitchboardError, error_of
 from .._failover import DEADLINE, Call
 from .._pushes import Push
 from .._transport import AsyncTransport
-from .outbox import Outbox, Parcel
+from .outbox import Outbox, OutgoingBatch
 from .settings import RelaySettings
 
-BATCH_TOPICS_MAX = 30_000
-"""Topics at which a batch ends. With the payloads, their names stay below the limit of 16 MiB."""
+REQUEST_TOPICS_MAX = 30_000
+"""Maximum topics of a request. With the payloads, their names stay below the limit of 16 MiB."""
 
 
 class Sender(Outbox):
@@ -26,32 +26,34 @@ class Sender(Outbox):
         """Sends the waiting messages, and reports those that the cluster does not take in time."""
         await self._flush()
         self._shut()
+
         if self._task:
             self._task.cancel()
             await asyncio.wait([self._task])
+
         self._losses.report()
         await self._transport.close()
 
     def _transmit(self) -> None:
-        if self._task is None and (parcels := self._take()):
-            self._task = asyncio.create_task(self._post_all(parcels))
+        if self._task is None and (batches := self._take()):
+            self._task = asyncio.create_task(self._post_all(batches))
 
-    async def _post_all(self, parcels: list[Parcel]) -> None:
+    async def _post_all(self, batches: list[OutgoingBatch]) -> None:
         try:
-            while parcels:
-                batch = _first_batch(parcels)
-                responses = await self._post(batch)
-                del parcels[: len(batch)]
-                for parcel, response in zip(batch, responses, strict=True):
-                    self._settle(parcel, response)
+            while batches:
+                request = _first_request(batches)
+                responses = await self._post(request)
+                del batches[: len(request)]
+                for batch, response in zip(request, responses, strict=True):
+                    self._settle(batch, response)
         finally:
-            for parcel in parcels:
-                self._settle(parcel, SwitchboardError("unknown", "no response before the sender was closed"))
+            for batch in batches:
+                self._settle(batch, SwitchboardError("unknown", "no response before the sender was closed"))
             self._task = None
-            self._feed_soon()
+            self._transmit_soon()
 
-    async def _post(self, parcels: list[Parcel]) -> list[Json | SwitchboardError]:
-        items = [self._fields(one) | {"data_b64": base64.b64encode(b"".join(one.records)).decode()} for one in parcels]
+    async def _post(self, batches: list[OutgoingBatch]) -> list[Json | SwitchboardError]:
+        items = [self._fields(one) | {"data_b64": base64.b64encode(b"".join(one.records)).decode()} for one in batches]
         call: Call[list[Json]] = Call(
             "POST",
             "/v1/push:batch",
@@ -59,18 +61,21 @@ class Sender(Outbox):
             body=encode({"items": items}),
             headers={"Idempotency-Key": Push({}).key.encode()},
             changes=True,
-            wait=max(one.terms.get("timeout_ms", 0) for one in parcels) / 1000,
+            wait=max(one.options.get("timeout_ms", 0) for one in batches) / 1000,
         )
+
         try:
-            return [error_of(one, changes=True) if "error" in one else one for one in await self._transport.run(call)]
+            results = await self._transport.run(call)
+            return [error_of(one, changes=True) if "error" in one else one for one in results]
         except SwitchboardError as error:
             self._drop_waiting(time.monotonic() - DEADLINE, error)
-            return [error] * len(parcels)
+            return [error] * len(batches)
 
 
-def _first_batch(parcels: list[Parcel]) -> list[Parcel]:
+def _first_request(batches: list[OutgoingBatch]) -> list[OutgoingBatch]:
     topics = 0
-    for index, parcel in enumerate(parcels):
-        if (topics := topics + len(parcel.topics)) > BATCH_TOPICS_MAX:
-            return parcels[:index]
-    return parcels[:]
+    for index, batch in enumerate(batches):
+        topics += len(batch.topics)
+        if topics > REQUEST_TOPICS_MAX:
+            return batches[:index]
+    return batches[:]

@@ -31,7 +31,9 @@ R = TypeVar("R")
 
 def start_thread(main: Callable[[], object]) -> threading.Thread:
     """Starts a daemon. Other greenlets run meanwhile, and must not see the loop of the caller."""
-    thread, loop = threading.Thread(target=main, name="switchboard", daemon=True), running_loop()
+    thread = threading.Thread(target=main, name="switchboard", daemon=True)
+    loop = running_loop()
+
     asyncio._set_running_loop(None)
     try:
         thread.start()
@@ -74,6 +76,7 @@ class LoopThread(Generic[T]):
     def _start(self) -> "_Run[T]":
         if run := self._own():
             return run
+
         with self._locks.setdefault(this_process(), threading.Lock()):
             if not (run := self._own()):
                 if self._run:
@@ -113,6 +116,7 @@ class _Run(Generic[T]):
         self._stopping = asyncio.Event()
         value = make()
         started.set_result(value)
+
         await self._stopping.wait()
         await value.close()
 

@@ -23,6 +23,7 @@ def identity_of(value: object) -> Identity | None:
         raise TypeError(f"unexpected options of a user: {', '.join(sorted(unknown))}")
     if "user" not in fields:
         return None
+
     fields["user"] = user_name(fields["user"])
     limit = {"max": NO_MAX} if fields.get("policy", "multi") == "multi" else {}
     return Identity(checked({"policy": "multi", "per": "user", **limit, **fields}))

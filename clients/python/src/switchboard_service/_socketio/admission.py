@@ -7,7 +7,7 @@ from typing import Any
 from socketio import exceptions
 
 from .._relay import identity_of
-from .._trouble import log
+from .._reporting import log
 from .modes import settled
 from .peers import Peer
 from .sockets import Socket
@@ -25,6 +25,7 @@ async def admit(server: Any, peer: Peer, user: UserFunction) -> None:
     except REFUSALS:
         await _undo(server, peer)
         raise
+
     peer.is_admitted = True
     peer.kick_if_ended()
 
@@ -37,10 +38,11 @@ async def _register(peer: Peer, user: UserFunction) -> None:
     except Exception:
         log.exception("Switchboard: the function `user` has failed, so its socket is refused")
         raise _refusal("internal") from None
+
     if identity:
         await peer.register(identity)
-    if peer.ending:
-        raise _refusal(peer.ending[1] or "disconnected")
+    if peer.close_reason:
+        raise _refusal(peer.close_reason.reason or "disconnected")
 
 
 async def _undo(server: Any, peer: Peer) -> None:
@@ -48,6 +50,7 @@ async def _undo(server: Any, peer: Peer) -> None:
     # With `always_connect`, the server has called the handler for a client that has left.
     if peer.is_released and server.always_connect:
         return
+
     try:
         await settled(
             server._trigger_event("disconnect", socket.namespace, socket.sid, server.reason.SERVER_DISCONNECT)
@@ -66,6 +69,7 @@ def _in_context(user: UserFunction, socket: Socket) -> object:
     extension = getattr(socket.environ.get("flask.app"), "extensions", {}).get("socketio")
     if extension is None:
         return user(socket)
+
     results: list[object] = [None]
 
     def call() -> None:

@@ -17,7 +17,7 @@ from .routes import Routes
 
 SUBJECT = "targeted"
 
-AGAIN = 2.0
+RETRY = 2.0
 """Pause between two checks whether a server that differs has ended, or two attempts, in seconds."""
 
 EXCHANGE = 60.0
@@ -33,10 +33,13 @@ class Agreement:
         """Routes of outgoing messages."""
         self.started: Future[None] = promise()
         """End of the wait until the process gets messages, and the others know its patterns."""
-        self._relay, self._questions, self._own = relay, questions, routes
+        self._relay = relay
+        self._questions = questions
+        self._own = routes
         self._differing: dict[str, list[str]] = {}
         """Patterns of the sessions that lack one of ours."""
         self._has_heard_all = asyncio.Event()
+
         questions.answerers[SUBJECT] = self._answer
         works = self._start(), self._keep_agreed()
         self._tasks = [asyncio.create_task(work, context=contextvars.Context()) for work in works]
@@ -57,13 +60,15 @@ class Agreement:
         session = None
         while not self._relay.has_ended:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(AGAIN):
+                async with asyncio.timeout(RETRY):
                     session = await self._relay.new_session(session)
                 # Other servers may have started while this one had no session.
                 self._has_heard_all.clear()
                 self._apply()
+
             if session and not self._has_heard_all.is_set():
                 await self._exchange()
+
             for other in list(self._differing):
                 if await self._relay.is_gone(other):
                     del self._differing[other]
@@ -74,6 +79,7 @@ class Agreement:
             async with asyncio.timeout(EXCHANGE):
                 everybody = [self._relay.settings.base]
                 answers = await self._questions.ask(SUBJECT, self._own.patterns, everybody, _is_patterns)
+
             for session, patterns in answers.items():
                 self._note(patterns, session)
             self._has_heard_all.set()

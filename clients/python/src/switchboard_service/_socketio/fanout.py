@@ -7,7 +7,7 @@ from engineio import packet as eio_packet
 from socketio.packet import EVENT
 
 from .._encoding import Json
-from .._trouble import log
+from .._reporting import log
 
 PACKETS_PER_TURN = 256
 """Packets after which the writers of the sockets get a turn of the loop."""
@@ -15,7 +15,8 @@ PACKETS_PER_TURN = 256
 
 class Fanout:
     def __init__(self, manager: Any) -> None:
-        self._manager, self._server = manager, manager.server
+        self._manager = manager
+        self._server = manager.server
         self._packets = 0
 
     @staticmethod
@@ -23,15 +24,19 @@ class Fanout:
         return not message["callback"] and not message["binary"]
 
     async def emit(self, message: Json) -> None:
-        namespace, skipped = message["namespace"], message["skip_sid"]
+        namespace = message["namespace"]
+        skipped = message["skip_sid"]
         skipped = skipped if isinstance(skipped, list) else [skipped]
+
         values = [] if message["data"] == [None] else message["data"]
         encoded = self._server.packet_class(EVENT, namespace=namespace, data=[message["event"], *values]).encode()
         parts = encoded if isinstance(encoded, list) else [encoded]
         packets = [eio_packet.Packet(eio_packet.MESSAGE, part) for part in parts]
+
         for sid, eio_sid in self._manager.get_participants(namespace, message["room"]):
             if sid not in skipped:
                 await self._send(eio_sid, packets)
+
         if self._packets >= PACKETS_PER_TURN:
             self._packets = 0
             await asyncio.sleep(0)

@@ -16,11 +16,14 @@ from .modes import Mode, settled
 from .peers import Peer
 from .publisher import Publisher
 from .routes import Routes
+from .server_state import ServerState, Setup
 from .sockets import Socket
-from .station import Setup, Station
 
-BASE, CHANNEL = "$python-socketio", "socketio"
-"""Topic of all servers of the default channel, and that channel."""
+CHANNEL = "socketio"
+"""Default channel."""
+
+BASE = "$python-socketio"
+"""Topic of all servers of the default channel."""
 
 CHANNEL_LENGTH_MAX = 64
 """Maximum characters of a channel, which is part of a topic and of an event."""
@@ -62,9 +65,11 @@ class Hooks:
         check(options, Options)
         channel = options.get("channel", CHANNEL)
         self._framework.__init__(channel, options.get("write_only", False), options.get("logger"), options.get("json"))
+
         names = ("key", "app", "ca", "lease", "reattach", "gateway", "on_error")
         cluster: Any = {name: options.get(name) for name in names}
         settings = RelaySettings(_base_of(channel), apis, **cluster)
+
         self._setup = Setup(settings, Routes(settings, options.get("targeted", ())), mode, options.get("on_missed"))
         self._publisher = Publisher(self._setup, self.write_only)
         self._user = options.get("user")
@@ -89,17 +94,17 @@ class Hooks:
     def _framework(self) -> Any:
         return super()
 
-    def _current(self) -> Station | None:
-        """Station of this process, if it has a session."""
+    def _current(self) -> ServerState | None:
+        """State of this process, if it has a session."""
         raise NotImplementedError
 
-    def _start(self) -> Station:
+    def _start(self) -> ServerState:
         raise NotImplementedError
 
-    def _make_station(self) -> Station:
+    def _make_state(self) -> ServerState:
         if self.write_only or self.server is None:
             raise RuntimeError("this needs the manager of a server, without write_only")
-        return Station(self._setup, self, self._send_packet)
+        return ServerState(self._setup, self, self._send_packet)
 
     # Methods that the server calls
 
@@ -108,11 +113,15 @@ class Hooks:
         self._send_packet = server.eio.send_packet
         if self.write_only or not (self._user or self._setup.routes.patterns):
             return
+
         expose = self._setup.mode.expose
-        self._trigger, server._trigger_event = server._trigger_event, expose(self._trigger_and_admit)
+        self._trigger = server._trigger_event
+        server._trigger_event = expose(self._trigger_and_admit)
         server.eio.send_packet = self._send_or_hold
+
         if self._user:
-            self._take_event, server._handle_event = server._handle_event, expose(self._take_event_if_served)
+            self._take_event = server._handle_event
+            server._handle_event = expose(self._take_event_if_served)
 
     def initialize(self) -> None:
         if not self.write_only:
@@ -133,8 +142,8 @@ class Hooks:
         return self._framework.pre_disconnect(sid, namespace)
 
     def basic_disconnect(self, sid: str, namespace: str, **options: Any) -> None:
-        if (station := self._current()) and (peer := station.find(sid, namespace)):
-            station.remove(peer)
+        if (state := self._current()) and (peer := state.find(sid, namespace)):
+            state.remove(peer)
         self._framework.basic_disconnect(sid, namespace, **options)
 
     def _handle_disconnect(self, message: Json) -> Any:
@@ -148,15 +157,19 @@ class Hooks:
     async def _pre_connect(self, eio_sid: str, namespace: str) -> Any:
         if self.write_only:
             return await settled(self._framework.pre_connect(eio_sid, namespace))
-        station = await self._ready()
+
+        state = await self._ready()
         try:
-            environ, sessions = self.server.environ[eio_sid], await settled(self.server.eio.get_session(eio_sid))
+            environ = self.server.environ[eio_sid]
+            sessions = await settled(self.server.eio.get_session(eio_sid))
         except KeyError:
             return None
+
         if (sid := await settled(self._framework.pre_connect(eio_sid, namespace))) is None:
             return None
-        peer = station.add(Socket(sid, namespace, environ, sessions), eio_sid)
-        await peer.line.joined()
+
+        peer = state.add(Socket(sid, namespace, environ, sessions), eio_sid)
+        await peer.gate.joined()
         if peer.is_released or eio_sid not in self.server.environ:
             self.basic_disconnect(sid, namespace)
             return None
@@ -171,30 +184,33 @@ class Hooks:
     async def _enter_room(self, sid: str, namespace: str, room: Any, eio_sid: str | None) -> None:
         await settled(self._framework.enter_room(sid, namespace, room, eio_sid=eio_sid))
         if self._setup.routes.of_room(namespace, room) and (peer := self._peer(sid, namespace)):
-            await peer.line.joined()
+            await peer.gate.joined()
 
     async def _send(self, message: Json) -> None:
-        station = self._current()
-        if message.get("callback") and not self.write_only and not (station and station.relay.is_ready):
+        state = self._current()
+        if message.get("callback") and not self.write_only and not (state and state.relay.is_ready):
             # The answer has to find this process.
-            station = await self._ready()
-        await self._publisher.publish(message, station, self.json)
+            state = await self._ready()
 
-    async def _ready(self) -> Station:
-        station = self._start()
-        await station.mode.wait(station.agreement.started)
-        return station
+        await self._publisher.publish(message, state, self.json)
+
+    async def _ready(self) -> ServerState:
+        state = self._start()
+        await state.mode.wait(state.agreement.started)
+        return state
 
     async def _members(self, room: Any, namespace: str | None, seconds: float) -> list[Member]:
-        station, namespace = self._start(), namespace or "/"
+        state = self._start()
+        namespace = namespace or "/"
         if isinstance(room, list | tuple) and not room:
             return []
-        topics = station.agreement.routes.of_rooms(namespace, room)
-        return await station.in_relay(station.members.ask(namespace, room, topics, seconds))
+
+        topics = state.agreement.routes.of_rooms(namespace, room)
+        return await state.in_relay(state.members.ask(namespace, room, topics, seconds))
 
     def _peer(self, sid: object, namespace: str) -> Peer | None:
-        station = self._current()
-        return station.find(sid, namespace) if station else None
+        state = self._current()
+        return state.find(sid, namespace) if state else None
 
     def _follow(self, sid: str, namespace: str, room: Any, enters: bool) -> None:
         if (topic := self._setup.routes.of_room(namespace, room)) and (peer := self._peer(sid, namespace)):
@@ -204,29 +220,33 @@ class Hooks:
 
     async def _trigger_and_admit(self, event: str, namespace: str, *arguments: Any) -> Any:
         result = await settled(self._trigger(event, namespace, *arguments))
+
         if event == "connect" and result is not False and self._user:
             peer = self._peer(arguments[0], namespace)
             # A client can send an event of this name.
             if peer and peer.is_new:
-                peer.is_new, peer.socket.auth = False, arguments[2] if len(arguments) > 2 else None
+                peer.is_new = False
+                peer.socket.auth = arguments[2] if len(arguments) > 2 else None
                 await admit(self.server, peer, self._user)
+
         if self._setup.routes.patterns and event != "disconnect" and self.server.is_asyncio_based():
             # A task in which the handler enters a room begins before the acknowledgement leaves.
             await self._setup.mode.give_way()
         return result
 
     async def _take_event_if_served(self, eio_sid: str, namespace: str | None, *arguments: Any) -> None:
-        station = self._current()
-        line = station.lines.get(eio_sid) if station and station.has_exclusives else None
-        peer = line.peers.get(namespace or "/") if line else None
-        if peer and peer.ending:
+        state = self._current()
+        gate = state.gates.get(eio_sid) if state and state.has_exclusives else None
+        peer = gate.peers.get(namespace or "/") if gate else None
+
+        if peer and peer.close_reason:
             return
         if not (peer and peer.is_fenced) or await peer.may_serve():
             await settled(self._take_event(eio_sid, namespace, *arguments))
 
     def _send_or_hold(self, eio_sid: str, packet: Any) -> Any:
-        station = self._current()
-        if station and (line := station.lines.get(eio_sid)) and line.holds(packet):
+        state = self._current()
+        if state and (gate := state.gates.get(eio_sid)) and gate.holds(packet):
             return self._setup.mode.expose(settled)(None)
         return self._send_packet(eio_sid, packet)
 

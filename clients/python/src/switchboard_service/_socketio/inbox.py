@@ -2,9 +2,10 @@
 
 from collections import deque
 from collections.abc import Callable
+from typing import NamedTuple
 
 from .._pools import this_process
-from .._trouble import log
+from .._reporting import log
 from .modes import Mode, settled
 
 BYTES_MAX = 128 << 20
@@ -16,13 +17,19 @@ JOB_COST = 256
 Job = Callable[[], object]
 
 
+class _QueuedJob(NamedTuple):
+    job: Job
+    size: int
+
+
 class Inbox:
     """Only the loop of the relay adds jobs. One task or thread does them."""
 
     def __init__(self, mode: Mode) -> None:
-        self._jobs: deque[tuple[Job, int]] = deque()
-        self._added = self._removed = 0
-        """Bytes so far. Each number has one writer."""
+        self._jobs: deque[_QueuedJob] = deque()
+        # Bytes so far. Each number has one writer.
+        self._added = 0
+        self._removed = 0
         self._filled = mode.event()
         self._is_closed = False
         mode.spawn(self._work())
@@ -33,12 +40,12 @@ class Inbox:
 
     def put(self, job: Job, size: int = 0) -> None:
         self._added += size + JOB_COST
-        self._jobs.append((job, size + JOB_COST))
+        self._jobs.append(_QueuedJob(job, size + JOB_COST))
         if not self._filled.is_set():
             self._filled.set()
 
     def close(self) -> None:
-        """Ends the worker after the waiting jobs."""
+        """Ends the task or thread after the waiting jobs."""
         self._is_closed = True
         self._filled.set()
 
@@ -49,9 +56,11 @@ class Inbox:
                 await settled(self._filled.wait())
                 self._filled.clear()
                 continue
+
             # A greenlet outlives a fork.
             if process != this_process():
                 return
+
             job, size = self._jobs.popleft()
             self._removed += size
             try:

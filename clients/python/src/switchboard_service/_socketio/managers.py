@@ -13,7 +13,7 @@ from .._relay import LoopThread
 from .hooks import MEMBERS_TIMEOUT, Hooks, Options
 from .members import Member
 from .modes import AsyncMode, BlockingMode, check_patches, run
-from .station import Station
+from .server_state import ServerState
 
 
 class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
@@ -22,7 +22,7 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
     def __init__(self, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
         """`apis` are URLs of some gateways. Nothing is opened before the first use."""
         super().__init__(AsyncMode(), apis, **options)
-        self._station: Station | None = None
+        self._state: ServerState | None = None
 
     async def ready(self) -> None:
         """Opens the session before the first client does. In an outage it returns after 3 s."""
@@ -40,9 +40,9 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
 
     async def close(self) -> None:
         """Sends the waiting messages, and ends the session."""
-        if station := self._current():
-            self._station = None
-            await station.in_relay(station.close())
+        if state := self._current():
+            self._state = None
+            await state.in_relay(state.close())
         if self._publisher.sender.current:
             await asyncio.to_thread(self._publisher.sender.close)
 
@@ -58,17 +58,18 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
     async def _publish(self, data: Json) -> None:
         await self._send(data)
 
-    def _current(self) -> Station | None:
-        station = self._station
-        return station if station and not station.relay.has_ended and station.relay.loop.is_running() else None
+    def _current(self) -> ServerState | None:
+        state = self._state
+        return state if state and not state.relay.has_ended and state.relay.loop.is_running() else None
 
-    def _start(self) -> Station:
-        if station := self._current():
-            return station
-        if self._station and self._station.relay.is_inherited:
-            abandon(self._station)
-        self._station = self._make_station()
-        return self._station
+    def _start(self) -> ServerState:
+        if state := self._current():
+            return state
+
+        if self._state and self._state.relay.is_inherited:
+            abandon(self._state)
+        self._state = self._make_state()
+        return self._state
 
 
 class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
@@ -77,7 +78,7 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
     def __init__(self, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
         """`apis` are URLs of some gateways. Nothing is opened before the first use."""
         super().__init__(BlockingMode(), apis, **options)
-        self._stations = LoopThread(self._make_station)
+        self._state_thread = LoopThread(self._make_state)
 
     def ready(self) -> None:
         """Opens the session before the first client does. In an outage it returns after 3 s."""
@@ -90,7 +91,7 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
 
     def close(self) -> None:
         """Sends the waiting messages, and ends the session. This also happens at exit."""
-        self._stations.close()
+        self._state_thread.close()
         self._publisher.sender.close()
 
     def pre_connect(self, eio_sid: str, namespace: str) -> Any:
@@ -105,10 +106,10 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
     def _publish(self, data: Json) -> None:
         run(self._send(data))
 
-    def _current(self) -> Station | None:
-        return self._stations.current
+    def _current(self) -> ServerState | None:
+        return self._state_thread.current
 
-    def _start(self) -> Station:
-        if self.server and not self._stations.current:
+    def _start(self) -> ServerState:
+        if self.server and not self._state_thread.current:
             check_patches(self.server.async_mode)
-        return self._stations.get()
+        return self._state_thread.get()

@@ -30,7 +30,8 @@ class Members:
     def __init__(self, questions: Questions, sockets_in: Callable[[str, Any], list[Socket]]) -> None:
         self.latest_change: Future[None] | None = None
         """End of the latest message of another server that changes a room."""
-        self._questions, self._sockets_in = questions, sockets_in
+        self._questions = questions
+        self._sockets_in = sockets_in
         questions.answerers[SUBJECT] = lambda data, _: self._local(*data)
 
     async def ask(self, namespace: str, room: Any, topics: list[str], seconds: float) -> list[Member]:
@@ -39,6 +40,7 @@ class Members:
                 answers = await self._questions.ask(SUBJECT, [namespace, room], topics, _is_members)
         except TimeoutError:
             raise NoAnswer(f"not all servers have listed their members within {seconds:g} s") from None
+
         everybody = itertools.chain(await self._local(namespace, room), *answers.values())
         return [Member(sid, user) for sid, user, *_ in everybody]
 

@@ -7,9 +7,18 @@ from socketio.packet import Packet
 
 from .._encoding import Json
 
-PLAIN, ROOMS, JOIN, QUESTION, ANSWER = b"M", b"R", b"J", b"Q", b"A"
-"""`PLAIN`, `ROOMS` and `JOIN` have a message of `PubSubManager`. `ROOMS` changes the members of a
-room, and `JOIN` adds one to a targeted room. The other two belong to `Questions`."""
+PLAIN = b"M"
+"""Message of `PubSubManager`."""
+
+ROOMS = b"R"
+"""Such a message that changes the members of a room."""
+
+JOIN = b"J"
+"""Such a message that adds a member to a targeted room."""
+
+# Messages of `Questions`.
+QUESTION = b"Q"
+ANSWER = b"A"
 
 
 def encode(kind: bytes, message: Json, json: Any) -> bytes:
@@ -17,6 +26,7 @@ def encode(kind: bytes, message: Json, json: Any) -> bytes:
     if message.get("method") == "callback" and Packet.data_is_binary(list(message["args"])):
         arguments, attachments = Packet.deconstruct_binary(list(message["args"]))
         message = message | {"args": arguments, "attachments": [base64.b64encode(one).decode() for one in attachments]}
+
     text = json.dumps(message)
     return kind + (text if isinstance(text, bytes) else text.encode(errors="surrogatepass"))
 

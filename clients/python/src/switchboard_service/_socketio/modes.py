@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from typing import Any, ParamSpec, TypeVar
 
 from .._relay.thread import start_thread
-from .._trouble import log
+from .._reporting import log
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -31,6 +31,7 @@ def run(work: Work[T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
+
     work.close()
     raise RuntimeError("a function for SwitchboardManager has awaited something; use AsyncSwitchboardManager")
 
@@ -104,5 +105,6 @@ def check_patches(async_mode: str) -> None:
         is_patched = all(map(is_module_patched, ("socket", "select", "threading")))
     else:
         return
+
     if not is_patched:
         raise RuntimeError(f"with {async_mode}, Switchboard needs monkey patched socket, select and thread modules")

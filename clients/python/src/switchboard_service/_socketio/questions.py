@@ -18,13 +18,13 @@ from . import messages
 Answerer = Callable[[Any, str], Awaitable[object]]
 """Answer to the data of a question from a session."""
 
-Form = Callable[[Any], bool]
+Validator = Callable[[Any], bool]
 """Test whether the data of an answer suits its question."""
 
 
 @dataclass
 class _Question:
-    form: Form
+    is_valid: Validator
     answers: dict[str, Any] = field(default_factory=dict)
     """Data by the session that got the question. An answer can precede the receipt."""
     answered: asyncio.Event = field(default_factory=asyncio.Event)
@@ -40,14 +40,14 @@ class Questions:
         meet the answers to its earlier questions."""
         self._background = Background()
 
-    async def ask(self, subject: str, data: object, topics: list[str], form: Form) -> dict[str, Any]:
+    async def ask(self, subject: str, data: object, topics: list[str], is_valid: Validator) -> dict[str, Any]:
         """Returns the answers by session. It waits for each receiver that is in the directory."""
         await self._relay.new_session(None)
         await self._relay.ready()
 
         name = uuid.uuid4().hex
         text = self._encode(messages.QUESTION, {"id": name, "subject": subject, "data": data})
-        question = self._open[name] = _Question(form)
+        question = self._open[name] = _Question(is_valid)
         try:
             receipt = await asyncio.wrap_future(self._relay.probe(text, topics))
             if receipt.error and not receipt.sessions:
@@ -73,7 +73,7 @@ class Questions:
             return
 
         session = answer.get("session")
-        if not (isinstance(session, str) and question.form(answer.get("data"))):
+        if not (isinstance(session, str) and question.is_valid(answer.get("data"))):
             self._relay.lose("invalid", f"an answer of the session {session} is malformed")
             return
 
@@ -81,15 +81,17 @@ class Questions:
         question.answered.set()
 
     async def _collect(self, question: _Question, sessions: set[str]) -> None:
-        while owing := list(sessions - question.answers.keys()):
+        while unanswered := list(sessions - question.answers.keys()):
             question.answered.clear()
             await pause(PING, unless=question.answered)
             if not question.answered.is_set():
-                sessions -= set(itertools.compress(owing, await asyncio.gather(*map(self._relay.is_gone, owing))))
+                are_gone = await asyncio.gather(*map(self._relay.is_gone, unanswered))
+                sessions -= set(itertools.compress(unanswered, are_gone))
 
     async def _answer(self, question: Json, session: str | None) -> None:
         answerer = self.answerers.get(question["subject"])
         data = await answerer(question["data"], question["session"]) if answerer else None
+
         answer = {"to": question["from"], "id": question["id"], "session": session, "data": data}
         address = self._relay.settings.address(question["from"])
         self._relay.probe(self._encode(messages.ANSWER, answer), [address], falls_back=False)

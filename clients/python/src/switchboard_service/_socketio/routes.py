@@ -25,6 +25,7 @@ class Routes:
         """Topic of a room, if the room is targeted."""
         if self._pattern is None or not isinstance(room, str | int):
             return None
+
         name = room if isinstance(room, str) else str(int(room))
         return topic_of(_prefix(namespace) + name) if self._pattern.fullmatch(name) else None
 

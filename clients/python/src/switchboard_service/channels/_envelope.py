@@ -3,14 +3,19 @@
 Processes of different releases share a cluster, so the receiver ignores an unknown kind.
 """
 
+from typing import NamedTuple
+
 GROUP = b"g"
 """Message for a group. The name is its topic."""
 
 SEND = b"s"
 """Message for a channel of the receiver."""
 
-ADD, DISCARD = b"a", b"d"
-"""Change of the groups of a channel of the receiver. The body is the topic."""
+ADD = b"a"
+"""Addition of a channel of the receiver to a group. The body is the topic."""
+
+DISCARD = b"d"
+"""Removal of such a channel from a group. The body is the topic."""
 
 WORK = b"w"
 """Message for a named channel. The body begins with the chosen session and the remaining time."""
@@ -18,10 +23,16 @@ WORK = b"w"
 FLUSH = b"f"
 
 
-def seal(kind: bytes, name: str = "", body: bytes = b"") -> bytes:
+class Envelope(NamedTuple):
+    kind: bytes
+    name: str
+    body: bytes
+
+
+def pack(kind: bytes, name: str = "", body: bytes = b"") -> bytes:
     return b"%s%s %s" % (kind, name.encode(), body)
 
 
-def unseal(envelope: bytes) -> tuple[bytes, str, bytes]:
+def unpack(envelope: bytes) -> Envelope:
     head, _, body = envelope.partition(b" ")
-    return head[:1], head[1:].decode(), body
+    return Envelope(head[:1], head[1:].decode(), body)

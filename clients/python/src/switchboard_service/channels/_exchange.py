@@ -8,14 +8,17 @@ from functools import partial
 
 from .._registrations import Registration
 from .._relay import Identity, Relay, RelaySettings, Sender
-from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, WORK, unseal
+from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, WORK, unpack
 from ._inbox import Inbox
 from ._inboxes import Inboxes, Limits
 from ._member import CloseHandler, Member
 from ._work import WorkQueues
 
-SWEEP, FORWARD = 5.0, 1.0
-"""Seconds between two searches: for expired messages and channels, and for workers."""
+SWEEP = 5.0
+"""Seconds between two searches for expired messages and channels."""
+
+FORWARD = 1.0
+"""Seconds between two searches for the readers of named channels."""
 
 
 class Exchange:
@@ -27,16 +30,18 @@ class Exchange:
         beginning tells these channels from those of Redis while a fleet moves."""
         self.relay: Relay | None = None
         self.has_had_consumer = False
-        self._settings, self._sender = settings, Sender(settings)
+        self._settings = settings
+        self._sender = Sender(settings)
         self.inboxes = Inboxes(limits, self._lose)
         self.work = WorkQueues(settings, self.inboxes, self._open)
         self._registrations: dict[Inbox, Registration] = {}
         """Entries in the registry: of users, and of other channels from their first group on."""
+
         self._tasks = asyncio.create_task(self._keep_sweeping()), asyncio.create_task(self._keep_forwarding())
 
     # From any thread
 
-    def outlet(self) -> Relay | Sender:
+    def outbox(self) -> Relay | Sender:
         return self.relay or self._sender
 
     def discard(self, name: str, topic: str) -> None:
@@ -68,6 +73,7 @@ class Exchange:
     async def register(self, inbox: Inbox, identity: Identity, on_close: CloseHandler) -> Registration | None:
         if self.inboxes.find(inbox.name) is not inbox:
             return None
+
         relay = self._open()
         self._registrations[inbox] = relay.register(identity, Member(relay, self.inboxes, inbox, on_close))
         return self._registrations[inbox]
@@ -81,8 +87,10 @@ class Exchange:
     async def close(self) -> None:
         for task in self._tasks:
             task.cancel()
+
         if waiting := self.work.waiting():
-            self.outlet().lose("unavailable", "the layer is closed, and no worker has read its named channels", waiting)
+            self.outbox().lose("unavailable", "the layer is closed, and no worker has read its named channels", waiting)
+
         await self._sender.close()
         if self.relay:
             await self.relay.close()
@@ -97,7 +105,7 @@ class Exchange:
 
     def _lose(self, code: str, text: str, messages: int) -> None:
         # The handler of the application must not run under the lock of the channels.
-        self._soon(lambda: self.outlet().lose(code, text, messages))
+        self._soon(lambda: self.outbox().lose(code, text, messages))
 
     def _follow(self, inbox: Inbox, topic: str) -> asyncio.Task[bool] | None:
         """Makes the registry agree with the present groups of a channel, so that the order in which
@@ -107,6 +115,7 @@ class Exchange:
             if registration:
                 self._open().leave(registration, topic)
             return None
+
         if registration is None:
             relay = self._open()
             registration = self._registrations[inbox] = relay.guest(Member(relay, self.inboxes, inbox))
@@ -124,7 +133,7 @@ class Exchange:
                 self._follow(inbox, topic)
 
     def _on_message(self, envelope: bytes) -> Awaitable[object] | None:
-        kind, name, body = unseal(envelope)
+        kind, name, body = unpack(envelope)
         if kind == GROUP:
             self.inboxes.fan_out(name, body)
         elif kind == WORK:

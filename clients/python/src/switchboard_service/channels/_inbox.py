@@ -4,15 +4,15 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Container
-from typing import Any
+from typing import Any, NamedTuple
 
 Event = dict[str, Any]
 """Message of the layer itself. A consumer gets it only if it has a handler for the type."""
 
-EVENTS = PUSH, CALL, MISSED = "switchboard.push", "switchboard.call", "switchboard.missed"
-
-Entry = tuple[float, bytes | Event]
-"""Time of expiry, and a serialized message or an event."""
+PUSH = "switchboard.push"
+CALL = "switchboard.call"
+MISSED = "switchboard.missed"
+EVENTS = (PUSH, CALL, MISSED)
 
 READ_WITHIN = 5.0
 """Time after a `receive` during which a channel still counts as read, in seconds."""
@@ -22,9 +22,16 @@ BURST = 1000
 burst can arrive before the reader has taken its first message."""
 
 
+class Entry(NamedTuple):
+    expires: float
+    item: bytes | Event
+    """Serialized message, or an event."""
+
+
 class Inbox:
     def __init__(self, name: str, capacity: int, now: float) -> None:
-        self.name, self.capacity = name, capacity
+        self.name = name
+        self.capacity = capacity
         self.entries: deque[Entry] = deque()
         self.topics: set[str] = set()
         self.events: Container[str] = ()
@@ -34,7 +41,8 @@ class Inbox:
         self.readers = 0
         """Open calls of `receive`."""
         self.waiters: list[asyncio.Future[None]] = []
-        self.read_at, self.joined_at = -math.inf, now
+        self.read_at = -math.inf
+        self.joined_at = now
         self._begins_with_gap = False
 
     def is_read(self, now: float) -> bool:
@@ -45,37 +53,42 @@ class Inbox:
         size = len(self.entries)
         if size >= self.capacity and not (size < self.capacity * BURST and self.is_read(now)):
             return False
+
         self.entries.append(entry)
         return True
 
     def mark_gap(self, expires: float) -> None:
         """Queues `missed` behind the messages that came before the loss."""
         event = {"type": MISSED}
-        if MISSED in self.events and not (self.entries and self.entries[-1][1] == event):
-            self.entries.append((expires, event))
+        if MISSED in self.events and not (self.entries and self.entries[-1].item == event):
+            self.entries.append(Entry(expires, event))
 
     def expire(self, now: float) -> int:
         """Removes the expired entries, and returns their number."""
         count = 0
-        while self.entries and self.entries[0][0] <= now:
+        while self.entries and self.entries[0].expires <= now:
             self.entries.popleft()
-            self._begins_with_gap, count = MISSED in self.events, count + 1
+            self._begins_with_gap = MISSED in self.events
+            count += 1
         return count
 
     def take(self) -> bytes | Event | None:
         if self._begins_with_gap:
             self._begins_with_gap = False
             return {"type": MISSED}
-        return self.entries.popleft()[1] if self.entries else None
+        return self.entries.popleft().item if self.entries else None
 
     def restrict(self, events: Container[str]) -> list[Event]:
         """Sets the types of events. Removes the queued events of other types, and returns them."""
-        entries, self.entries, self.events = self.entries, deque(), events
+        entries = self.entries
+        self.entries = deque()
+        self.events = events
         self._begins_with_gap &= MISSED in events
+
         unwanted = []
-        for expires, item in entries:
-            if isinstance(item, bytes) or item["type"] in events:
-                self.entries.append((expires, item))
+        for entry in entries:
+            if isinstance(entry.item, bytes) or entry.item["type"] in events:
+                self.entries.append(entry)
             else:
-                unwanted.append(item)
+                unwanted.append(entry.item)
         return unwanted

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Collection, Container
 from dataclasses import dataclass
 
-from .._trouble import Trouble
+from .._reporting import ErrorReporter
 from .._waiting import running_loop
 from ._inbox import MISSED, Entry, Event, Inbox
 
@@ -26,9 +26,10 @@ class Limits:
 class Inboxes:
     def __init__(self, limits: Limits, lose: Callable[[str, str, int], None]) -> None:
         """`lose` reports dropped messages, with a code, a text and their number."""
-        self.limits, self._lose = limits, lose
+        self.limits = limits
+        self._lose = lose
         self.readers = 0
-        self._trouble = Trouble()
+        self._reporter = ErrorReporter()
         self._lock = threading.RLock()
         self._channels: dict[str, Inbox] = {}
         self._groups: dict[str, dict[Inbox, None]] = {}
@@ -47,7 +48,8 @@ class Inboxes:
     def open_for_consumer(self, name: str, events: Container[str]) -> Inbox:
         with self._lock:
             inbox = self._open(name)
-            inbox.has_consumer, inbox.events = True, events
+            inbox.has_consumer = True
+            inbox.events = events
             return inbox
 
     def restrict(self, inbox: Inbox, events: Container[str]) -> list[Event]:
@@ -68,13 +70,15 @@ class Inboxes:
 
     def sweep(self) -> list[Inbox]:
         """Drops expired messages, and removes unused channels, which it returns."""
-        now, unused = time.monotonic(), []
+        now = time.monotonic()
+        unused = []
         for inbox in self.all():
             with self._lock:
                 self._expire(inbox, now)
                 if self._is_unused(inbox, now):
                     self.remove(inbox)
                     unused.append(inbox)
+
         with self._lock:
             self._due = {loop: waiters for loop, waiters in self._due.items() if not loop.is_closed()}
         return unused
@@ -112,16 +116,19 @@ class Inboxes:
             if self.put(name, item, expires):
                 return True
             self._channels[name].mark_gap(time.monotonic() + self.limits.expiry)
+
         self._lose("channel_full", f"the channel {name} is full", 1)
         return False
 
     def fan_out(self, topic: str, payload: bytes) -> None:
         if topic not in self._groups:
             return
+
         with self._lock:
             members = self._groups.get(topic, ())
             full = self._put(members, payload, None)
             self.mark_gap(full)
+
         if full:
             self._lose("channel_full", f"{len(full)} channels of the group {topic} are full", len(full))
 
@@ -132,19 +139,21 @@ class Inboxes:
                 self._wake(inbox)
 
         if any(MISSED not in inbox.events for inbox in inboxes):
-            self._trouble.note("missed", "channels may have missed messages; `switchboard_missed` tells a consumer")
+            self._reporter.note("missed", "channels may have missed messages; `switchboard_missed` tells a consumer")
 
     def withdraw(self, inbox: Inbox, event: Event) -> None:
         with self._lock:
-            if entry := next((entry for entry in inbox.entries if entry[1] is event), None):
+            if entry := next((entry for entry in inbox.entries if entry.item is event), None):
                 inbox.entries.remove(entry)
 
     def take_unread(self, name: str) -> Entry | None:
         """Takes the first entry of a channel that nobody in this process reads."""
         with self._lock:
-            inbox, now = self._channels.get(name), time.monotonic()
+            inbox = self._channels.get(name)
+            now = time.monotonic()
             if inbox is None or inbox.is_read(now):
                 return None
+
             self._expire(inbox, now)
             return inbox.entries.popleft() if inbox.entries else None
 
@@ -161,6 +170,7 @@ class Inboxes:
             inbox = self._open(name)
             inbox.readers += 1
             self.readers += 1
+
         waiter: asyncio.Future[None] | None = None
         try:
             if waiting:
@@ -170,6 +180,7 @@ class Inboxes:
                     self._expire(inbox, time.monotonic())
                     if (item := inbox.take()) is not None:
                         return item
+
                     waiter = asyncio.get_running_loop().create_future()
                     inbox.waiters.append(waiter)
                 await waiter
@@ -189,14 +200,22 @@ class Inboxes:
         return inbox
 
     def _reach(self, name: str) -> Inbox | None:
-        return self._channels.get(name) or (None if CONSUMER_MARK in name else self._open(name))
+        if inbox := self._channels.get(name):
+            return inbox
+        return None if CONSUMER_MARK in name else self._open(name)
 
     def _put(self, inboxes: Collection[Inbox], item: bytes | Event, expires: float | None) -> list[Inbox]:
         """Returns the full channels."""
-        now, full = time.monotonic(), []
-        entry = expires or now + self.limits.expiry, item
+        now = time.monotonic()
+        entry = Entry(expires or now + self.limits.expiry, item)
+
+        full = []
         for inbox in inboxes:
-            if not (inbox.put(entry, now) or (self._expire(inbox, now) and inbox.put(entry, now))):
+            is_queued = inbox.put(entry, now)
+            if not is_queued and self._expire(inbox, now):
+                is_queued = inbox.put(entry, now)
+
+            if not is_queued:
                 full.append(inbox)
             elif inbox.waiters:
                 self._wake(inbox)

@@ -16,7 +16,7 @@ from channels.layers import BaseChannelLayer
 
 from .._errors import SwitchboardError
 from .._relay import LoopThread, RelaySettings, topic_of
-from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, seal
+from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, pack
 from ._exchange import Exchange, owner_of
 from ._inbox import CALL, EVENTS, Inbox
 from ._inboxes import CONSUMER_MARK, Limits
@@ -60,6 +60,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         super().__init__(expiry=expiry, capacity=capacity)
         self.group_expiry = group_expiry
         self.channel_capacity = self.compile_capacities(channel_capacity or {})
+
         self._settings = RelaySettings(
             BASE, apis, key=key, app=app, ca=ca, lease=lease, reattach=reattach, gateway=gateway, on_error=on_error
         )
@@ -68,17 +69,21 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
 
     async def new_channel(self, prefix: str = "specific") -> str:
         """Makes a channel of this process. That of a consumer ends with the consumer."""
-        consumer, exchange = _starting_consumer(), self._thread.get()
+        consumer = _starting_consumer()
+        exchange = self._thread.get()
         if not (exchange.relay and exchange.relay.is_ready):
             await self._run(exchange.ready())
+
         if consumer is None:
             return f"{prefix}.{exchange.name}!{secrets.token_hex(16)}"
+
         socket = consumer.scope.get(SCOPE_KEY)
         inbox: Inbox | None = socket and socket.claim(exchange)
         if inbox is None:
             inbox = own = self._open_for_consumer(exchange, prefix)
             if task := asyncio.current_task():
                 task.add_done_callback(lambda _: exchange.remove(own))
+
         handled = {kind for kind in EVENTS if hasattr(consumer, get_handler_name({"type": kind}))}
         for event in exchange.inboxes.restrict(inbox, handled):
             if event["type"] == CALL:
@@ -88,15 +93,18 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
     async def send(self, channel: str, message: dict[str, Any]) -> None:
         """Raises `ChannelFull` for a full channel of this process."""
         self.require_valid_channel_name(channel)
-        payload, exchange = self._encode(message), self._thread.get()
+        payload = self._encode(message)
+        exchange = self._thread.get()
+
         if "!" not in channel:
             is_taken = await asyncio.shield(self._run(exchange.work.send(channel, payload)))
         elif (owner := owner_of(channel)) == exchange.name:
             is_taken = exchange.inboxes.put(channel, payload)
             await self._take_turns()
         else:
-            await self._publish(exchange, seal(SEND, channel, payload), self._settings.address(owner))
+            await self._publish(exchange, pack(SEND, channel, payload), self._settings.address(owner))
             return
+
         if not is_taken:
             raise ChannelFull(channel)
 
@@ -106,40 +114,48 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         if exchange.inboxes.find(channel) is None:
             self.require_valid_channel_name(channel)
             assert "!" not in channel or owner_of(channel) == exchange.name, "Wrong client prefix"
+
         item = await exchange.inboxes.receive(channel, None if "!" in channel else partial(exchange.listen, channel))
         return self.deserialize(item) if isinstance(item, bytes) else item
 
     async def group_add(self, group: str, channel: str) -> None:
         """Adds a channel of any process to a group, and waits until later messages find it."""
-        topic, exchange = self._topic(group), self._thread.get()
+        topic = self._topic(group)
+        exchange = self._thread.get()
         self.require_valid_channel_name(channel)
         if "!" not in channel:
             raise ValueError(f"{channel!r} belongs to no process: only channels of new_channel() can join a group")
+
         if (owner := owner_of(channel)) != exchange.name:
-            await _request(exchange, seal(ADD, channel, topic.encode()), self._settings.address(owner), joins=topic)
+            await _request(exchange, pack(ADD, channel, topic.encode()), self._settings.address(owner), joins=topic)
         elif inbox := exchange.inboxes.join(channel, topic):
             await asyncio.shield(self._run(exchange.add(inbox, topic)))
 
     async def group_discard(self, group: str, channel: str) -> None:
         """Removes a channel of any process from a group, if it is a member."""
-        topic, exchange = self._topic(group), self._thread.get()
+        topic = self._topic(group)
+        exchange = self._thread.get()
         self.require_valid_channel_name(channel)
+
         if (owner := owner_of(channel)) == exchange.name:
             exchange.discard(channel, topic)
         elif "!" in channel:
-            await _request(exchange, seal(DISCARD, channel, topic.encode()), self._settings.address(owner))
+            await _request(exchange, pack(DISCARD, channel, topic.encode()), self._settings.address(owner))
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Sends a message to all members of a group. Only processes with a member get it."""
-        topic, payload, exchange = self._topic(group), self._encode(message), self._thread.get()
+        topic = self._topic(group)
+        payload = self._encode(message)
+        exchange = self._thread.get()
+
         exchange.inboxes.fan_out(topic, payload)
-        await self._publish(exchange, seal(GROUP, topic, payload), topic)
+        await self._publish(exchange, pack(GROUP, topic, payload), topic)
 
     async def flush(self) -> None:
         """Deletes all messages and groups, in all processes."""
         exchange = self._thread.get()
         await self._run(exchange.flush())
-        await _request(exchange, seal(FLUSH), BASE)
+        await _request(exchange, pack(FLUSH), BASE)
 
     async def close(self) -> None:
         """Sends the queued messages, and ends the session with all channels of this process. The
@@ -181,8 +197,12 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         if relay is None or not (exchange.has_had_consumer or exchange.inboxes.readers):
             await _request(exchange, envelope, topic)
             return
+
         relay.send(envelope, [topic])
-        await (asyncio.wrap_future(congestion) if (congestion := relay.congestion()) else self._take_turns())
+        if congestion := relay.congestion():
+            await asyncio.wrap_future(congestion)
+        else:
+            await self._take_turns()
 
     async def _take_turns(self) -> None:
         """Keeps a loop of sends from blocking the event loop."""
@@ -192,7 +212,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
 
 async def _request(exchange: Exchange, envelope: bytes, topic: str, joins: str | None = None) -> None:
     """Waits for the receivers. A silent one is only reported, and so is any failure in a server."""
-    receipt = await asyncio.wrap_future(exchange.outlet().request(envelope, [topic], joins))
+    receipt = await asyncio.wrap_future(exchange.outbox().request(envelope, [topic], joins))
     if receipt.error and receipt.error.code != "unanswered" and not exchange.has_had_consumer:
         raise SwitchboardError(receipt.error.code, str(receipt.error), body=receipt.error.body)
 

@@ -21,14 +21,24 @@ class Member:
     """Client of the registry, whose methods run in the thread of the layer."""
 
     def __init__(self, relay: Relay, inboxes: Inboxes, inbox: Inbox, on_close: CloseHandler | None = None) -> None:
-        self._relay, self._inboxes, self._inbox, self._on_close = relay, inboxes, inbox, on_close
+        self._relay = relay
+        self._inboxes = inboxes
+        self._inbox = inbox
+        self._on_close = on_close
 
     async def push(self, message: Message) -> bool:
         if self._relay.drops_published(message):
             return False
-        event = {"type": PUSH, "event": message.get("event") or "message", "data": message.get("data")}
-        is_wanted = PUSH in self._inbox.events
-        return is_wanted and self._inboxes.deliver(self._inbox.name, event | {"topic": message.get("topic")})
+        if PUSH not in self._inbox.events:
+            return False
+
+        event = {
+            "type": PUSH,
+            "event": message.get("event") or "message",
+            "data": message.get("data"),
+            "topic": message.get("topic"),
+        }
+        return self._inboxes.deliver(self._inbox.name, event)
 
     async def answer_call(self, call: IncomingCall) -> object:
         answer: Future[object] = Future()
@@ -47,6 +57,7 @@ class Member:
             raise HandlerError(*NO_HANDLER)
         if not self._inboxes.put(self._inbox.name, event):
             raise HandlerError("failed", "the channel of the consumer is full")
+
         try:
             return await asyncio.wrap_future(answer)
         except asyncio.CancelledError:

@@ -44,13 +44,17 @@ class SwitchboardMiddleware:
     ) -> None:
         """`user`, a function or a coroutine function, returns a string, an integer, None, or a
         mapping with `user` and the options of `Registry.register`. `alias` names the layer."""
-        self.inner, self._user, self._alias = inner, user, alias
+        self.inner = inner
+        self._user = user
+        self._alias = alias
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        layer, identity = get_channel_layer(self._alias), None
+        layer = get_channel_layer(self._alias)
+        identity = None
         if scope["type"] == "websocket" and isinstance(layer, SwitchboardChannelLayer):
             user = self._user(scope)
             identity = identity_of(await user if inspect.isawaitable(user) else user)
+
         if identity is None:
             await self.inner(scope, receive, send)
         else:
@@ -70,11 +74,16 @@ class UserSocket:
     """WebSocket of a user, between the server and the application."""
 
     def __init__(self, layer: SwitchboardChannelLayer, scope: Scope, receive: Receive, send: Send) -> None:
-        self._layer, self._scope, self._receive, self._send = layer, scope, receive, send
+        self._layer = layer
+        self._scope = scope
+        self._receive = receive
+        self._send = send
         self._loop = asyncio.get_running_loop()
         self._exchange = layer._thread.get()
         self._inbox = layer._open_for_consumer(self._exchange)
-        self._is_claimed = self._is_released = False
+
+        self._is_claimed = False
+        self._is_released = False
         self._state = State.HANDSHAKE
         self._registration: Registration | None = None
         self._early: list[asyncio.Future[Frame]] = []
@@ -90,6 +99,7 @@ class UserSocket:
         """Gives the channel of the user to the first consumer of the socket."""
         if self._is_claimed or exchange is not self._exchange:
             return None
+
         self._is_claimed = True
         return self._inbox
 
@@ -109,9 +119,12 @@ class UserSocket:
         connect = asyncio.ensure_future(self._receive())
         if (await connect)["type"] != "websocket.connect":
             return False
+
         self._registration = await self._layer._run(self._exchange.register(self._inbox, identity, self._on_close))
-        following, verdict = asyncio.ensure_future(self._receive()), asyncio.create_task(self._may_serve())
+        following = asyncio.ensure_future(self._receive())
+        verdict = asyncio.create_task(self._may_serve())
         self._early = [connect, following]
+
         try:
             await asyncio.wait([following, verdict], return_when=asyncio.FIRST_COMPLETED)
             has_left = following.done() and following.result()["type"] == "websocket.disconnect"
@@ -121,8 +134,12 @@ class UserSocket:
 
     async def _next_frame(self) -> Frame:
         while True:
-            frame = await (asyncio.shield(self._early[0]) if self._early else self._receive())
+            if self._early:
+                frame = await asyncio.shield(self._early[0])
+            else:
+                frame = await self._receive()
             del self._early[:1]
+
             if frame["type"] == "websocket.disconnect":
                 self._end()
             if frame["type"] != "websocket.receive" or self._serves() or await self._may_serve():
@@ -133,6 +150,7 @@ class UserSocket:
             await self._may_serve()
         if self._state is State.EVICTED:
             return
+
         if frame["type"] == "websocket.accept" and self._state is State.HANDSHAKE:
             self._state = State.OPEN
         elif frame["type"] in ("websocket.close", "websocket.http.response.start"):
@@ -141,7 +159,8 @@ class UserSocket:
 
     def _serves(self) -> bool:
         """Whether a frame can pass without a wait."""
-        relay, registration = self._exchange.relay, self._registration
+        relay = self._exchange.relay
+        registration = self._registration
         if self._state in (State.CLOSED, State.EVICTED):
             return self._state is State.CLOSED
         return bool(not self._is_released and relay and registration and relay.serves(registration))

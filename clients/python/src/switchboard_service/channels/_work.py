@@ -13,8 +13,8 @@ import time
 from collections.abc import Callable
 
 from .._relay import Relay, RelaySettings
-from .._trouble import Trouble
-from ._envelope import WORK, seal
+from .._reporting import ErrorReporter
+from ._envelope import WORK, pack
 from ._inboxes import Inboxes
 
 ATTEMPTS = 3
@@ -30,13 +30,15 @@ class WorkQueues:
     def __init__(self, settings: RelaySettings, inboxes: Inboxes, open_relay: Callable[[], Relay]) -> None:
         self.held: set[str] = set()
         """Channels whose topic this process holds."""
-        self._settings, self._inboxes, self._open_relay = settings, inboxes, open_relay
+        self._settings = settings
+        self._inboxes = inboxes
+        self._open_relay = open_relay
         self._readers: dict[str, list[str]] = {}
         self._backlogs: set[str] = set()
         """Channels that may have messages in this process."""
         self._turns = itertools.count(random.SystemRandom().randrange(1 << 16))
         self._forwarding = asyncio.Lock()
-        self._trouble = Trouble()
+        self._reporter = ErrorReporter()
 
     def listen(self, name: str) -> None:
         self.held.add(name)
@@ -57,7 +59,8 @@ class WorkQueues:
         if not self._is_read(name):
             if await self._forward(name) and await self._hand_over(name, payload, expires):
                 return True
-            self._trouble.note("unread", f"no worker reads the channel {name}; its messages wait in this process")
+            self._reporter.note("unread", f"no worker reads the channel {name}; its messages wait in this process")
+
         self._backlogs.add(name)
         return self._inboxes.put(name, payload, expires)
 
@@ -78,12 +81,14 @@ class WorkQueues:
         """Passes on the messages that nobody reads here. Returns False if no process takes them."""
         if name not in self._backlogs:
             return True
+
         async with self._forwarding:
             while entry := self._inboxes.take_unread(name):
                 expires, payload = entry
                 if isinstance(payload, bytes) and not await self._hand_over(name, payload, expires):
                     self._inboxes.put_back(name, entry)
                     return False
+
             if not ((inbox := self._inboxes.find(name)) and inbox.entries):
                 self._backlogs.discard(name)
             return True
@@ -92,14 +97,19 @@ class WorkQueues:
         """Returns False if certainly no process has taken the message."""
         relay = self._open_relay()
         await relay.ready()
-        for _ in range(ATTEMPTS if relay.is_attached else 0):
+        if not relay.is_attached:
+            return False
+
+        for _ in range(ATTEMPTS):
             readers = self._readers.get(name)
             chosen = readers[next(self._turns) % len(readers)] if readers else ""
             body = b"%s %.3f %s" % (chosen.encode(), expires - time.monotonic(), payload if chosen else b"")
+
             # The processes of the fallback would count as readers.
-            probe = relay.probe(seal(WORK, name, body), [self._topic(name)], falls_back=False)
+            probe = relay.probe(pack(WORK, name, body), [self._topic(name)], falls_back=False)
             receipt = await asyncio.wrap_future(probe)
             self._remember(name, receipt.sessions)
+
             error = receipt.error
             if chosen in receipt.sessions or (chosen and error and error.code == "unknown"):
                 if error:

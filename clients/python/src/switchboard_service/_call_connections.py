@@ -13,12 +13,12 @@ from typing import Generic, TypeVar
 import httpx
 
 IDLE_MAX = 64
-"""Lanes that keep their connections between two calls."""
+"""Transports that keep their connections between two calls."""
 
 T = TypeVar("T")
 
 
-class _Lanes(Generic[T]):
+class _TransportPool(Generic[T]):
     """Transports that serve one request at a time. Each step is atomic, and takes no lock."""
 
     def __init__(self, make: Callable[[], T]) -> None:
@@ -29,48 +29,52 @@ class _Lanes(Generic[T]):
     def _take(self) -> T:
         with contextlib.suppress(IndexError):
             return self._idle.pop()
-        lane = self._make()
-        self._all.add(lane)
-        return lane
 
-    def _keeps(self, lane: T, is_usable: bool) -> bool:
-        """Takes a lane back. If the result is False, the caller closes the lane."""
+        transport = self._make()
+        self._all.add(transport)
+        return transport
+
+    def _keeps(self, transport: T, is_usable: bool) -> bool:
+        """Takes a transport back. If the result is False, the caller closes the transport."""
         if is_usable and len(self._idle) < IDLE_MAX:
-            self._idle.append(lane)
+            self._idle.append(transport)
             return True
-        self._all.discard(lane)
+
+        self._all.discard(transport)
         return False
 
 
-class Lanes(_Lanes[httpx.HTTPTransport], httpx.BaseTransport):
+class CallConnections(_TransportPool[httpx.HTTPTransport], httpx.BaseTransport):
     def handle_request(self, request: httpx.Request) -> httpx.Response:
-        lane, is_usable = self._take(), False
+        transport = self._take()
+        is_usable = False
         try:
-            response = lane.handle_request(request)
+            response = transport.handle_request(request)
             response.read()
             is_usable = True
             return response
         finally:
-            if not self._keeps(lane, is_usable):
-                lane.close()
+            if not self._keeps(transport, is_usable):
+                transport.close()
 
     def close(self) -> None:
-        for lane in self._all.copy():
-            lane.close()
+        for transport in self._all.copy():
+            transport.close()
 
 
-class AsyncLanes(_Lanes[httpx.AsyncHTTPTransport], httpx.AsyncBaseTransport):
+class AsyncCallConnections(_TransportPool[httpx.AsyncHTTPTransport], httpx.AsyncBaseTransport):
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        lane, is_usable = self._take(), False
+        transport = self._take()
+        is_usable = False
         try:
-            response = await lane.handle_async_request(request)
+            response = await transport.handle_async_request(request)
             await response.aread()
             is_usable = True
             return response
         finally:
-            if not self._keeps(lane, is_usable):
-                await lane.aclose()
+            if not self._keeps(transport, is_usable):
+                await transport.aclose()
 
     async def aclose(self) -> None:
-        for lane in self._all.copy():
-            await lane.aclose()
+        for transport in self._all.copy():
+            await transport.aclose()

@@ -13,7 +13,7 @@ from .modes import settled
 
 if TYPE_CHECKING:
     from .peers import Peer
-    from .station import Station
+    from .server_state import ServerState
 
 BYTES_MAX = 32 << 20
 """Size of the waiting packets at which the connection is closed."""
@@ -22,14 +22,14 @@ PACKET_COST = 64
 """Bytes that a packet counts beside its data."""
 
 
-class Line:
-    def __init__(self, station: "Station", eio_sid: str) -> None:
+class PacketGate:
+    def __init__(self, state: "ServerState", eio_sid: str) -> None:
         self.eio_sid = eio_sid
         self.peers: dict[str, Peer] = {}
         """Sockets by namespace."""
         self.joins: set[Future[None]] = set()
         """Joins without a confirmation."""
-        self._station = station
+        self._state = state
         self._lock = threading.RLock()
         self._held: deque[Any] | None = None
         self._size = 0
@@ -42,24 +42,27 @@ class Line:
         """Keeps a packet for later, if it has to wait."""
         if self._held is None and not self.joins and not self._fenced():
             return False
+
         with self._lock:
-            is_first, size_before = self._held is None, self._size
+            is_first = self._held is None
+            size_before = self._size
             if self._held is None:
                 self._held = deque()
             if size_before < BYTES_MAX:
                 self._held.append(packet)
                 self._size += _cost(packet)
             overflows = size_before < BYTES_MAX <= self._size
+
         if is_first:
-            self._station.mode.spawn(self._release())
+            self._state.mode.spawn(self._release())
         if overflows:
-            self._station.mode.spawn(self._cut())
+            self._state.mode.spawn(self._disconnect())
         return True
 
     async def joined(self) -> None:
         """Waits for the joins so far."""
         for join in self.joins.copy():
-            await self._station.mode.wait(join)
+            await self._state.mode.wait(join)
 
     def discard(self) -> None:
         """Drops the packets that have waited for an exclusive user who has lost the place."""
@@ -68,12 +71,15 @@ class Line:
                 return
             self._held.clear()
             self._size = 0
+
         for peer in list(self.peers.values()):
             if not peer.is_fenced:
-                self._station.relay.soon(peer.tell_missed)
+                self._state.relay.soon(peer.tell_missed)
 
     def _fenced(self) -> list["Peer"]:
-        return [peer for peer in list(self.peers.values()) if peer.is_fenced] if self._station.has_exclusives else []
+        if not self._state.has_exclusives:
+            return []
+        return [peer for peer in list(self.peers.values()) if peer.is_fenced]
 
     async def _release(self) -> None:
         while count := self._count_or_open():
@@ -81,27 +87,34 @@ class Line:
             for peer in self._fenced():
                 if not await peer.may_serve() and peer.is_fenced:
                     self.discard()
+
             while count and (packet := self._next()) is not None:
-                await settled(self._station.send_packet(self.eio_sid, packet))
+                await settled(self._state.send_packet(self.eio_sid, packet))
                 count -= 1
-        self._station.forget_line(self)
+
+        self._state.forget_gate(self)
 
     def _count_or_open(self) -> int:
+        """Returns the number of held packets. Without any, later packets pass at once."""
         with self._lock:
-            self._held = self._held or None
-            return len(self._held or ())
+            if self._held:
+                return len(self._held)
+
+            self._held = None
+            return 0
 
     def _next(self) -> Any:
         with self._lock:
             if not self._held or self._fenced():
                 return None
+
             if self._size < BYTES_MAX:
                 self._size -= _cost(self._held[0])
             return self._held.popleft()
 
-    async def _cut(self) -> None:
-        self._station.relay.lose("slow", f"a client is disconnected, because {BYTES_MAX} bytes wait for it")
-        await settled(self._station.server.eio.disconnect(self.eio_sid))
+    async def _disconnect(self) -> None:
+        self._state.relay.lose("slow", f"a client is disconnected, because {BYTES_MAX} bytes wait for it")
+        await settled(self._state.server.eio.disconnect(self.eio_sid))
 
 
 def _cost(packet: Any) -> int:

@@ -11,7 +11,7 @@ REMINDER = 60.0
 log = logging.getLogger("switchboard_service")
 
 
-class Trouble:
+class ErrorReporter:
     """Failures that are in the log. All lines are warnings, which Python prints without setup."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class Trouble:
 
 
 def cause_of(error: Exception) -> str:
-    """Cause for `Trouble.report`. The many errors of one outage have the same."""
+    """Cause for `ErrorReporter.report`. The many errors of one outage have the same."""
     if not isinstance(error, SwitchboardError):
         return type(error).__name__
     return "unavailable" if is_transient(error) else error.code

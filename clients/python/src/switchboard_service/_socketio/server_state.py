@@ -11,14 +11,14 @@ from typing import Any, TypeVar
 from .._relay import Relay, RelaySettings
 from .._relay.losses import INTERVAL
 from .._relay.outbox import promise
-from .._trouble import log
+from .._reporting import log
 from . import messages
 from .agreement import Agreement
 from .fanout import Fanout
 from .inbox import Inbox
-from .lines import Line
 from .members import Members
 from .modes import Mode, Work, settled
+from .packet_gate import PacketGate
 from .peers import Peer
 from .questions import Questions
 from .routes import Routes
@@ -40,25 +40,30 @@ class Setup:
     on_missed: Callable[[Socket], object] | None
 
 
-class Station:
+class ServerState:
     """Created in the loop of its relay."""
 
     def __init__(self, setup: Setup, manager: Any, send_packet: Callable[[str, Any], object]) -> None:
-        self.manager, self.server, self.mode, self.routes = manager, manager.server, setup.mode, setup.routes
+        self.manager = manager
+        self.server = manager.server
+        self.mode = setup.mode
+        self.routes = setup.routes
         self.send_packet = send_packet
-        """Method of Engine.IO, without the wait of a `Line`."""
+        """Method of Engine.IO, without the wait of a `PacketGate`."""
         self.peers: dict[str, Peer] = {}
-        self.lines: dict[str, Line] = {}
+        self.gates: dict[str, PacketGate] = {}
         self.has_exclusives = False
+
         self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
         self._questions = Questions(self.relay)
         self.members = Members(self._questions, self._sockets_in)
         self.agreement = Agreement(self.relay, self._questions, setup.routes)
         self.inbox = Inbox(setup.mode)
         self._fanout = Fanout(manager) if self.server.is_asyncio_based() else None
+
         self._on_missed = setup.on_missed
         self._lock = threading.RLock()
-        """Guard of the changes of `lines`."""
+        """Guard of the changes of `gates`."""
         self._has_overflowed = False
         self._unreported: set[str] = set()
         """Sockets that may have missed messages, for the next line of the log."""
@@ -77,8 +82,11 @@ class Station:
 
     def add(self, socket: Socket, eio_sid: str) -> Peer:
         with self._lock:
-            line = self.lines.get(eio_sid) or self.lines.setdefault(eio_sid, Line(self, eio_sid))
-            peer = self.peers[socket.sid] = line.peers[socket.namespace] = Peer(self, socket, line)
+            gate = self.gates.get(eio_sid) or self.gates.setdefault(eio_sid, PacketGate(self, eio_sid))
+            peer = Peer(self, socket, gate)
+            self.peers[socket.sid] = peer
+            gate.peers[socket.namespace] = peer
+
         peer.follow(None, self.routes.of_namespace(socket.namespace), enters=True)
         if topic := self.routes.of_room(socket.namespace, socket.sid):
             peer.follow(socket.sid, topic, enters=True)
@@ -92,13 +100,13 @@ class Station:
         peer.release()
         with self._lock:
             if self.peers.pop(peer.socket.sid, None):
-                del peer.line.peers[peer.socket.namespace]
-        self.forget_line(peer.line)
+                del peer.gate.peers[peer.socket.namespace]
+        self.forget_gate(peer.gate)
 
-    def forget_line(self, line: Line) -> None:
+    def forget_gate(self, gate: PacketGate) -> None:
         with self._lock:
-            if line.is_idle and self.lines.get(line.eio_sid) is line:
-                del self.lines[line.eio_sid]
+            if gate.is_idle and self.gates.get(gate.eio_sid) is gate:
+                del self.gates[gate.eio_sid]
 
     # Methods in the loop of the relay
 
@@ -106,6 +114,7 @@ class Station:
         if self._on_missed:
             self.inbox.put(partial(self._on_missed, socket))
             return
+
         if not self._unreported:
             self.relay.loop.call_later(INTERVAL, self._log_missed)
         self._unreported.add(socket.sid)
@@ -114,6 +123,7 @@ class Station:
         """Whether the inbox takes a message. If not, the message counts as lost."""
         if not self.inbox.is_full:
             return True
+
         self.relay.lose("unavailable", "the inbox is full, because a handler or a callback does not return")
         if not self._has_overflowed:
             self._has_overflowed = True
@@ -162,14 +172,18 @@ class Station:
         return not isinstance(room, str) or room in self.manager.rooms.get(namespace, ())
 
     def _dispatch(self, message: dict[str, Any]) -> object:
-        return getattr(self.manager, f"_handle_{message['method']}")(message) if message["method"] in METHODS else None
+        if message["method"] not in METHODS:
+            return None
+
+        handler = getattr(self.manager, f"_handle_{message['method']}")
+        return handler(message)
 
     async def _change_rooms(self, data: bytes, joins: list[Future[None]], change: Future[None]) -> None:
         try:
             message = messages.decode(data, self.manager.json)
             await settled(self._dispatch(message))
             if peer := self.find(message.get("sid"), message["namespace"]):
-                joins += peer.line.joins.copy()
+                joins += peer.gate.joins.copy()
         finally:
             change.set_result(None)
 
