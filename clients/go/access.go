@@ -59,6 +59,7 @@ func (s *Service) Logout(ctx context.Context, user string, options LogoutOptions
 	if failure := ToUser(user).check(); failure != nil {
 		return logout, failure
 	}
+
 	body := struct {
 		IssuedBefore string `json:"issued_before,omitempty"`
 		Until        string `json:"until,omitempty"`
@@ -72,6 +73,7 @@ func (s *Service) Ban(ctx context.Context, user string, options BanOptions) (res
 	if failure := ToUser(user).check(); failure != nil {
 		return result, failure
 	}
+
 	body := struct {
 		Until     string `json:"until,omitempty"`
 		Reason    string `json:"reason,omitempty"`
@@ -100,6 +102,7 @@ func (s *Service) BanOf(ctx context.Context, user string) (ban Ban, found bool, 
 	if failure := ToUser(user).check(); failure != nil {
 		return Ban{}, false, failure
 	}
+
 	bans, err := s.bans(ctx, url.Values{"user": {user}})
 	if len(bans) == 0 {
 		return Ban{}, false, err
@@ -116,7 +119,9 @@ func (s *Service) bans(ctx context.Context, parameters url.Values) (all []Ban, _
 		if err := s.lookUp(ctx, request{path: "/v1/bans" + s.query(parameters)}, &page); err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Bans...); page.NextCursor == "" {
+
+		all = append(all, page.Bans...)
+		if page.NextCursor == "" {
 			return all, nil
 		}
 		parameters.Set("cursor", page.NextCursor)
@@ -130,6 +135,7 @@ func (s *Service) change(ctx context.Context, r request, wait time.Duration, ans
 	if failure != nil {
 		return failure
 	}
+
 	if json.Unmarshal(body, answer) != nil {
 		return errForeign(true)
 	}

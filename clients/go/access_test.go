@@ -13,7 +13,8 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 	s := begin(t)
 	secret := []byte(randomHex(20))
 	gateway, _ := s.ownCluster(s.TempDir(), "--client-token-hmac-secret-file="+s.writeFile(secret))
-	service, signer := s.serviceAt("http://"+gateway.API), must(NewTokenSigner(SignerSettings{Secret: secret}))
+	service := s.serviceAt("http://" + gateway.API)
+	signer := must(NewTokenSigner(SignerSettings{Secret: secret}))
 	const user = "a/b +é"
 	next := func(socket *websocket.Conn) (frame struct{ Type, Code any }) {
 		s.ok(socket.ReadJSON(&frame))

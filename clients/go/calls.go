@@ -70,11 +70,11 @@ type Candidate struct {
 	Device     string `json:"device"`
 }
 
-// remedy names the further attempts that can mend a failure.
-type remedy int
+// retryScope names the further attempts that can mend a failure.
+type retryScope int
 
 const (
-	noRemedy remedy = iota
+	noRetry retryScope = iota
 	// tryElsewhere is one attempt at each other process.
 	tryElsewhere
 	// tryLater is also further rounds, until the deadline.
@@ -99,6 +99,7 @@ func (s *Service) Call(ctx context.Context, to Receiver, call Call) (CallResult,
 	if failure != nil {
 		return CallResult{Outcome: OutcomeNotSent, Reason: "refused"}, failure
 	}
+
 	waitEnd := time.Now().Add(call.Wait)
 	send := func(one *endpoint) ([]byte, *Error) {
 		rest := longer(time.Until(waitEnd), 0)
@@ -106,6 +107,7 @@ func (s *Service) Call(ctx context.Context, to Receiver, call Call) (CallResult,
 		r := request{path: to.path() + "/call", body: mustMarshal(body), changes: true}
 		return one.send(ctx, r, s.cluster.attempt+rest+fromMillis(body.TimeoutMs)+callGrace)
 	}
+
 	return s.cluster.sendAtMostOnce(ctx, send, waitEnd.Add(s.cluster.deadline))
 }
 
@@ -124,6 +126,7 @@ func (c Call) body(to Receiver) (callBody, *Error) {
 	case err != nil:
 		return callBody{}, errorf(CodeBadRequest, "Data: %v", err)
 	}
+
 	timeout := millis(orDefault(c.Timeout, defaultCallTimeout))
 	body := callBody{Event: c.Event, Data: data, Devices: c.Devices, TimeoutMs: timeout}
 	return body, firstError(to.check(), checkName("Event", c.Event, nameBytesMax))
@@ -135,32 +138,37 @@ func (c *cluster) sendAtMostOnce(
 ) (CallResult, error) {
 	var refused failures
 	for round := 0; ; round++ {
-		mayPass, isUnreachable := false, false
+		maySucceedLater := false
+		isUnreachable := false
 		for _, one := range c.from(c.preferred.Load()) {
 			answer, failure := send(one)
 			if failure == nil {
 				return answeredCall(answer)
 			}
-			result, cure := failedCall(failure)
-			if ctx.Err() == nil && (cure != noRemedy || result.Reason == "no_response") {
+
+			result, retry := failedCall(failure)
+			if ctx.Err() == nil && (retry != noRetry || result.Reason == "no_response") {
 				c.avoid(one)
 			}
-			if cure == noRemedy {
+			if retry == noRetry {
 				if result.Outcome == OutcomeUnknown {
 					failure.Code = CodeUnknown
 				}
 				return result, failure
 			}
+
 			refused.add(one, failure)
 			if ctx.Err() != nil || time.Until(deadline) <= 0 {
 				return refusedCall(&refused, ctx.Err())
 			}
-			mayPass = mayPass || cure == tryLater
+
+			maySucceedLater = maySucceedLater || retry == tryLater
 			isUnreachable = isUnreachable || result.Reason == "unreachable"
 		}
+
 		// The wait for an unreachable gateway is that of Call.Wait, which is over.
 		duration := refused.pause(round)
-		if isUnreachable || !mayPass || duration >= time.Until(deadline) || !pause(ctx, duration) {
+		if isUnreachable || !maySucceedLater || duration >= time.Until(deadline) || !pause(ctx, duration) {
 			return refusedCall(&refused, ctx.Err())
 		}
 	}
@@ -176,6 +184,7 @@ func answeredCall(body []byte) (CallResult, error) {
 	if json.Unmarshal(body, &answer) != nil || answer.Granted == 0 {
 		return CallResult{Outcome: OutcomeUnknown, Reason: "no_response"}, errForeign(true)
 	}
+
 	if answer.ReplyError != "" {
 		answer.Error = &HandlerError{Code: answer.ReplyError, Message: unreadable}
 	}
@@ -183,6 +192,7 @@ func answeredCall(body []byte) (CallResult, error) {
 		answer.Outcome = OutcomeError
 		return answer.CallResult, answer.Error
 	}
+
 	answer.Outcome = OutcomeReply
 	if answer.Reply == nil {
 		answer.Reply = json.RawMessage("null")
@@ -191,36 +201,38 @@ func answeredCall(body []byte) (CallResult, error) {
 }
 
 // failedCall gives the meaning of a failed attempt.
-func failedCall(failure *Error) (CallResult, remedy) {
+func failedCall(failure *Error) (CallResult, retryScope) {
 	body := failure.refusal
 	notSent := func(reason string) CallResult {
 		return CallResult{Outcome: OutcomeNotSent, Reason: reason, Candidates: body.Connections}
 	}
+
 	fallback := "unavailable"
 	if failure.Status == 429 {
 		fallback = "rate_limited"
 	}
+
 	switch {
 	// Without a response, only a request that had no connection is unavailable.
 	case failure.Status == 0 && failure.Code == CodeUnavailable:
 		return notSent(fallback), tryLater
 	case body.Error.Applied == "unknown":
-		return CallResult{Outcome: OutcomeUnknown, Reason: orDefault(body.Reason, "no_response")}, noRemedy
+		return CallResult{Outcome: OutcomeUnknown, Reason: orDefault(body.Reason, "no_response")}, noRetry
 	case failure.Code == "offline":
-		return notSent("offline"), noRemedy
+		return notSent("offline"), noRetry
 	case body.Error.Applied == "no" && (body.Reason != "" || failure.Code == CodeUnavailable):
-		return notSent(orDefault(body.Reason, fallback)), remedyOf(body)
+		return notSent(orDefault(body.Reason, fallback)), retryScopeOf(body)
 	case failure.Status == 429:
-		return notSent(fallback), noRemedy
+		return notSent(fallback), noRetry
 	case failure.Code == "not_found" && strings.HasPrefix(failure.Message, noRoute):
 		return notSent("no_calls"), tryElsewhere
 	case contains(earlyRefusals, failure.Status):
-		return notSent("refused"), noRemedy
+		return notSent("refused"), noRetry
 	}
-	return CallResult{Outcome: OutcomeUnknown, Reason: "no_response"}, noRemedy
+	return CallResult{Outcome: OutcomeUnknown, Reason: "no_response"}, noRetry
 }
 
-func remedyOf(body refusal) remedy {
+func retryScopeOf(body refusal) retryScope {
 	switch body.Reason {
 	case "unreachable":
 		return tryElsewhere
@@ -232,7 +244,7 @@ func remedyOf(body refusal) remedy {
 	case "", "stopping", "no_majority":
 		return tryLater
 	}
-	return noRemedy
+	return noRetry
 }
 
 // refusedCall has the reason of a process that has responded, and the messages of all.
@@ -243,7 +255,9 @@ func refusedCall(refused *failures, cause error) (CallResult, error) {
 			chosen = *failure
 		}
 	}
+
 	result, _ := failedCall(&chosen)
-	chosen.Message, chosen.cause = refused.messages(), cause
+	chosen.Message = refused.messages()
+	chosen.cause = cause
 	return result, &chosen
 }

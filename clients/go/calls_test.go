@@ -41,7 +41,8 @@ func (s *scene) startCall(ctx context.Context, from *Service, a agent) (received
 func TestAnswersOfCalls(t *testing.T) {
 	s := begin(t)
 	on := s.server(RegistrySettings{})
-	a, service := s.connectAgent(on), s.serviceAt(s.refusingAPI(), s.apis[0])
+	a := s.connectAgent(on)
+	service := s.serviceAt(s.refusingAPI(), s.apis[0])
 
 	call, ended := s.startCall(s.ctx, service, a)
 	a.OpenCall(call.ID).Reply([]string{"done"})

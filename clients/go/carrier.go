@@ -35,8 +35,8 @@ type carrierState struct {
 	isSearching bool
 	// rounds counts those of the search since a carrier last worked.
 	rounds int
-	// nudge ends the pause between two rounds.
-	nudge chan struct{}
+	// wakeSearch ends the pause between two rounds.
+	wakeSearch chan struct{}
 }
 
 type attachRequest struct {
@@ -57,6 +57,7 @@ func (r *Registry) findCarrier() {
 	if r.ctx.Err() != nil {
 		return
 	}
+
 	r.expectResults()
 	r.carrier.isWanted = true
 	if !r.carrier.isSearching {
@@ -70,7 +71,8 @@ func (r *Registry) carrierWorks() {
 	c := &r.carrier
 	c.current.hasWorked = true
 	if !c.current.mustMove {
-		c.isWanted, c.rounds = false, 0
+		c.isWanted = false
+		c.rounds = 0
 		r.logRecovery()
 	}
 }
@@ -82,18 +84,20 @@ func (r *Registry) streamClosed(s *stream, code int, cause error) {
 	if s == c.current && r.ctx.Err() == nil {
 		if code == closeKeyRevoked {
 			r.session.serveUntil = time.Time{}
-			r.logTrouble("revoked", "%s has ended the session for its key or its app: %v", s.name(), cause)
+			r.logOnce("revoked", "%s has ended the session for its key or its app: %v", s.name(), cause)
 		}
+
 		// The carrier may end the session unless another attach follows soon.
 		if s.hasWorked {
 			c.rounds = 0
 			select {
-			case c.nudge <- struct{}{}:
+			case c.wakeSearch <- struct{}{}:
 			default:
 			}
 		}
 		r.findCarrier()
 	}
+
 	r.sendPushes()
 	r.announceChange()
 }
@@ -117,41 +121,51 @@ func (r *Registry) closeStreamsBefore(later *stream) {
 func (r *Registry) search() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	c := &r.carrier
 	isWanted := func() bool { return c.isWanted && r.ctx.Err() == nil }
-	for isKeyRefused := false; isWanted(); {
+	isKeyRefused := false
+	for isWanted() {
 		if c.rounds > 0 && isKeyRefused {
-			r.rest(refusedKeyPause)
+			r.pauseSearch(refusedKeyPause)
 		} else if c.rounds > eagerRounds && r.session.mayLive() {
-			r.rest(backoff(eagerRounds))
+			r.pauseSearch(backoff(eagerRounds))
 		} else if c.rounds > 0 {
-			r.rest(backoff(c.rounds))
+			r.pauseSearch(backoff(c.rounds))
 		}
+
 		c.rounds++
 		var failed failures
 		for _, one := range r.service.cluster.from(c.next) {
 			if !isWanted() {
 				break
 			}
-			if failure := r.attach(one); failure != nil {
-				failed.add(one, failure)
-			} else {
+			failure := r.attach(one)
+			if failure == nil {
 				break
 			}
+			failed.add(one, failure)
 		}
-		isKeyRefused = isWanted() && len(failed.endpoints) == len(r.service.cluster.endpoints) && r.reportRound(&failed)
+
+		isKeyRefused = false
+		if isWanted() && len(failed.endpoints) == len(r.service.cluster.endpoints) {
+			isKeyRefused = r.reportRound(&failed)
+		}
 	}
+
 	c.isSearching = false
 }
 
-// rest releases the lock for a pause.
-func (r *Registry) rest(duration time.Duration) {
+// pauseSearch releases the lock for a pause.
+func (r *Registry) pauseSearch(duration time.Duration) {
 	r.mu.Unlock()
 	defer r.mu.Lock()
+
 	ctx, cancel := context.WithTimeout(r.ctx, duration)
 	defer cancel()
+
 	select {
-	case <-r.carrier.nudge:
+	case <-r.carrier.wakeSearch:
 	case <-ctx.Done():
 	}
 }
@@ -159,47 +173,58 @@ func (r *Registry) rest(duration time.Duration) {
 // reportRound logs a round in which all addresses have failed, and reports whether all have refused
 // the key.
 func (r *Registry) reportRound(failed *failures) (isKeyRefused bool) {
-	kind, problem, keyRefusals := troubleUnavailable, "no gateway of the cluster takes the session", 0
+	kind := failureUnavailable
+	problem := "no gateway of the cluster takes the session"
+	keyRefusals := 0
 	for _, one := range failed.endpoints {
 		switch status := failed.latest[one].Status; {
 		case status == 401 || status == 403:
-			kind, problem, keyRefusals = "key", "the cluster refuses the key", keyRefusals+1
+			kind = "key"
+			problem = "the cluster refuses the key"
+			keyRefusals++
 		case keyRefusals == 0 && (status == 400 || status == 404 || status == 409):
-			kind, problem = fmt.Sprint("refusal ", status), "the cluster refuses the session"
+			kind = fmt.Sprint("refusal ", status)
+			problem = "the cluster refuses the session"
 		}
 	}
-	r.logTrouble(kind, "%s; trying again: %s", problem, failed.messages())
+
+	r.logOnce(kind, "%s; trying again: %s", problem, failed.messages())
 	return keyRefusals == len(failed.endpoints)
 }
 
-// stretched doubles a time with each round, up to the lease. Otherwise a slow cluster would finish
-// no attempt.
-func (r *Registry) stretched(first time.Duration) time.Duration {
-	stretched := first
-	for round := 1; round < r.carrier.rounds && stretched < r.settings.Lease; round++ {
-		stretched *= 2
+// attemptTimeout doubles a time with each round, up to the lease. Otherwise a slow cluster would
+// finish no attempt.
+func (r *Registry) attemptTimeout(first time.Duration) time.Duration {
+	timeout := first
+	for round := 1; round < r.carrier.rounds && timeout < r.settings.Lease; round++ {
+		timeout *= 2
 	}
-	if stretched > first && stretched > r.settings.Lease {
+
+	if timeout > first && timeout > r.settings.Lease {
 		return r.settings.Lease
 	}
-	return stretched
+	return timeout
 }
 
 // attach makes one attempt at one address. It releases the lock while it waits.
 func (r *Registry) attach(one *endpoint) *Error {
 	c := &r.carrier
-	dialWithin, attachWithin := r.stretched(dialTime), r.stretched(attachTime)
+	dialWithin := r.attemptTimeout(dialTime)
+	attachWithin := r.attemptTimeout(attachTime)
+
 	r.mu.Unlock()
 	s, failure := r.dial(one, dialWithin)
 	r.mu.Lock()
 	if failure != nil {
 		return failure
 	}
+
 	s.start()
 	if !c.isWanted || r.ctx.Err() != nil {
 		s.close(0, ErrClosed)
 		return nil
 	}
+
 	c.attachment++
 	s.attachment = c.attachment
 	body := attachRequest{
@@ -211,7 +236,9 @@ func (r *Registry) attach(one *endpoint) *Error {
 		body.Socket = s.socket.LocalAddr().String()
 		body.ReattachMs = millis(r.settings.Reattach)
 	}
-	sent, isAnswered := time.Now(), false
+
+	sent := time.Now()
+	isAnswered := false
 	// The reader adopts the stream, because the next frame may belong to the new session.
 	s.request("attach", body, nil, func(raw response) {
 		var answer syncResponse
@@ -223,6 +250,7 @@ func (r *Registry) attach(one *endpoint) *Error {
 		isAnswered = true
 		r.announceChange()
 	})
+
 	ctx, cancel := context.WithTimeout(r.ctx, attachWithin)
 	defer cancel()
 	if !r.waitUntil(ctx, func() bool { return isAnswered }) {
@@ -234,13 +262,18 @@ func (r *Registry) attach(one *endpoint) *Error {
 func (r *Registry) adopt(s *stream, sent time.Time, answer syncResponse) {
 	c := &r.carrier
 	former := c.current
-	c.current, c.next, c.isWanted = s, r.service.cluster.next(s.endpoint), s.mustMove
+	c.current = s
+	c.next = r.service.cluster.next(s.endpoint)
+	c.isWanted = s.mustMove
+
 	isSameSession := answer.Session == r.session.id
 	r.attached(sent, answer)
+
 	if former != nil && (former.isSilent() || !isSameSession) {
 		former.close(0, errReplaced)
 	} else if former != nil && !former.isClosed {
 		former.expiry = r.after(formerStreamTime, func() { former.close(0, errReplaced) })
 	}
+
 	r.sendPushes()
 }

@@ -65,6 +65,7 @@ func newCluster(settings Settings) (*cluster, *Error) {
 	if strings.IndexFunc(strings.TrimSpace(settings.Key)+settings.App, unicode.IsControl) >= 0 {
 		return nil, errorf(CodeBadRequest, "Key, App: a control character")
 	}
+
 	c := &cluster{
 		attempt:      orDefault(settings.Attempt, defaultAttempt),
 		deadline:     orDefault(settings.Deadline, defaultDeadline),
@@ -77,6 +78,7 @@ func newCluster(settings Settings) (*cluster, *Error) {
 		IdleConnTimeout:     idleTime,
 		MaxIdleConnsPerHost: idleConnectionsMax,
 	}
+
 	isSeparator := func(c rune) bool { return c == ',' || unicode.IsSpace(c) }
 	for _, address := range strings.FieldsFunc(strings.Join(settings.APIs, ","), isSeparator) {
 		one, failure := newEndpoint(address, settings, c.transport)
@@ -88,13 +90,15 @@ func newCluster(settings Settings) (*cluster, *Error) {
 	if len(c.endpoints) == 0 {
 		return nil, errorf(CodeBadRequest, "APIs: at least one URL is needed")
 	}
+
 	c.preferred.Store(c.endpoints[0])
 	return c, nil
 }
 
 // withoutHTTP2 copies a configuration, to which another HTTP client may have added that protocol.
 func withoutHTTP2(config *tls.Config) *tls.Config {
-	if config = config.Clone(); config != nil {
+	config = config.Clone()
+	if config != nil {
 		config.NextProtos = nil
 	}
 	return config
@@ -107,6 +111,7 @@ func (c *cluster) repeat(
 ) (answer []byte, lost bool, _ *Error) {
 	deadline := time.Now().Add(within + wait)
 	var failed failures
+
 	for round := 0; ; round++ {
 		for _, one := range c.from(c.preferred.Load()) {
 			answer, failure := one.send(ctx, r, shorter(time.Until(deadline), c.attempt+wait))
@@ -117,6 +122,7 @@ func (c *cluster) repeat(
 			if !failure.isTransient() && !failed.lost {
 				return nil, false, failure
 			}
+
 			failed.add(one, failure)
 			// A cancellation says nothing about the process, but a passed deadline does.
 			if failure.isTransient() && ctx.Err() != context.Canceled {
@@ -126,6 +132,7 @@ func (c *cluster) repeat(
 				return nil, failed.lost, failed.summary(ctx.Err())
 			}
 		}
+
 		duration := failed.pause(round)
 		if duration >= time.Until(deadline) || !pause(ctx, duration) {
 			return nil, failed.lost, failed.summary(ctx.Err())
@@ -162,6 +169,7 @@ func (f *failures) add(one *endpoint, failure *Error) {
 	if f.latest[one] == nil {
 		f.endpoints = append(f.endpoints, one)
 	}
+
 	f.latest[one] = failure
 	f.lost = f.lost || failure.Code == CodeUnknown
 }
@@ -198,6 +206,7 @@ func backoff(rounds int) time.Duration {
 	for ; rounds > 0 && duration < longestPause; rounds-- {
 		duration *= 2
 	}
+
 	half := shorter(duration, longestPause) / 2
 	// Before Go 1.20, math/rand has the same numbers in every process.
 	return half + time.Duration(new(maphash.Hash).Sum64()%uint64(half))
@@ -207,6 +216,7 @@ func backoff(rounds int) time.Duration {
 func pause(ctx context.Context, duration time.Duration) bool {
 	timer := time.NewTimer(duration)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 		return true

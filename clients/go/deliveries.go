@@ -62,7 +62,8 @@ func (l receiptList) shrunk() any {
 	results := append([]receipt{}, l.Results...)
 	for index := range results {
 		if results[index].Reply != nil {
-			results[index].Reply, results[index].ReplyError = nil, CodeTooLarge
+			results[index].Reply = nil
+			results[index].ReplyError = CodeTooLarge
 		}
 	}
 	return json.RawMessage(mustMarshal(receiptList{results}))
@@ -107,7 +108,7 @@ func (d *delivery) timeout() time.Duration {
 	return orDefault(fromMillis(d.TimeoutMs), defaultWriteTimeout)
 }
 
-func (d *delivery) start(r *Registry, from origin) {
+func (d *delivery) start(r *Registry, from responder) {
 	if d.DataError != "" && d.Kind != kindCall {
 		r.logUnreadable()
 	}
@@ -139,11 +140,12 @@ func (d *delivery) call() *callRequest {
 	}
 }
 
-func (r *Registry) pushToConnections(d *delivery, from origin) {
+func (r *Registry) pushToConnections(d *delivery, from responder) {
 	targets := make([]target, len(d.Connections))
 	for index, id := range d.Connections {
 		targets[index] = target{r.find(id), &d.Message}
 	}
+
 	r.writeAll(d, targets, func(receipts []receipt) {
 		for index, id := range d.Connections {
 			receipts[index].Connection = id
@@ -152,11 +154,12 @@ func (r *Registry) pushToConnections(d *delivery, from origin) {
 	})
 }
 
-func (r *Registry) broadcast(d *delivery, from origin) {
+func (r *Registry) broadcast(d *delivery, from responder) {
 	excepted := make(map[*Registration]bool, len(d.Except))
 	for _, id := range d.Except {
 		excepted[r.find(id)] = true
 	}
+
 	var counts writeCounts
 	var targets []target
 	r.eachReceiver(d, func(one target) {
@@ -168,6 +171,7 @@ func (r *Registry) broadcast(d *delivery, from origin) {
 			targets = append(targets, one)
 		}
 	})
+
 	r.writeAll(d, targets, func(receipts []receipt) {
 		for _, one := range receipts {
 			switch one.Status {
@@ -187,11 +191,12 @@ func (r *Registry) broadcast(d *delivery, from origin) {
 // eachReceiver visits each receiver of a broadcast once, under the first topic that it has.
 func (r *Registry) eachReceiver(d *delivery, visit func(target)) {
 	if d.All {
-		for _, g := range r.registrations {
-			visit(target{g, &d.Message})
+		for _, reg := range r.registrations {
+			visit(target{reg, &d.Message})
 		}
 		return
 	}
+
 	seen := map[*Registration]bool{}
 	for _, name := range d.Topics {
 		message := d.Message
@@ -216,8 +221,9 @@ func (r *Registry) tellMissed(notice *delivery) {
 	r.eachReceiver(notice, func(one target) {
 		affected[one.registration] = true
 	})
-	for g := range affected {
-		g.tellMissed()
+
+	for reg := range affected {
+		reg.tellMissed()
 	}
 }
 
@@ -231,16 +237,21 @@ func (m processMessage) size() int { return m.bytes }
 
 // takeMessage handles a push to the process itself.
 func (r *Registry) takeMessage(d *delivery) writeCounts {
-	listener, key := r.settings.OnMessage, writeKey{id: d.ID}
-	if earlier := r.recent.byKey[key]; earlier != nil && earlier.fingerprint == d.fingerprint {
+	listener := r.settings.OnMessage
+	key := writeKey{id: d.ID}
+	earlier := r.recent.byKey[key]
+	if earlier != nil && earlier.fingerprint == d.fingerprint {
 		return writeCounts{Delivered: 1}
-	} else if earlier != nil || listener == nil || d.DataError != "" {
+	}
+	if earlier != nil || listener == nil || d.DataError != "" {
 		return writeCounts{Failed: 1}
 	}
+
 	if !r.enqueue(&r.messages, processMessage{func() { listener(d.Message) }, d.size()}) {
 		r.logRarely("messages", "refusing pushes to the session, because OnMessage is too slow")
 		return writeCounts{Failed: 1}
 	}
+
 	if d.Keyed {
 		r.recent.remember(&write{key: key, fingerprint: d.fingerprint})
 	}

@@ -31,6 +31,7 @@ func marshal(value any) (json.RawMessage, error) {
 	if err := encoder.Encode(value); err != nil {
 		return nil, err
 	}
+
 	// The encoder passes any bytes of a json.RawMessage, and a carrier would close its stream.
 	if !utf8.Valid(text.Bytes()) {
 		return nil, errors.New("the JSON is not UTF-8")
@@ -39,6 +40,7 @@ func marshal(value any) (json.RawMessage, error) {
 	if text.Len() > 2*jsonDepthMax && !json.Valid(text.Bytes()) {
 		return nil, errors.New(unreadable)
 	}
+
 	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), nil
 }
 

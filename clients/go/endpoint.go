@@ -42,6 +42,7 @@ func newEndpoint(address string, settings Settings, transport *http.Transport) (
 	if err != nil || (parsed.Scheme != "http" && parsed.Scheme != "https") || parsed.Host == "" {
 		return nil, errorf(CodeBadRequest, "APIs: each is a URL that begins with http:// or https://")
 	}
+
 	header := http.Header{}
 	key := strings.TrimSpace(settings.Key)
 	if parsed.User != nil {
@@ -57,6 +58,7 @@ func newEndpoint(address string, settings Settings, transport *http.Transport) (
 	if settings.App != "" {
 		header.Set("Switchboard-App", settings.App)
 	}
+
 	base := parsed.Scheme + "://" + parsed.Host + strings.TrimSuffix(parsed.EscapedPath(), "/")
 	return &endpoint{base: base, header: header, transport: transport}, nil
 }
@@ -66,8 +68,10 @@ func (e *endpoint) send(ctx context.Context, r request, within time.Duration) ([
 	if err := ctx.Err(); err != nil {
 		return nil, unsettled(false, err)
 	}
+
 	attempt, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
+
 	var connected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
 	response, body, err := e.roundTrip(httptrace.WithClientTrace(attempt, trace), r)
@@ -79,6 +83,7 @@ func (e *endpoint) send(ctx context.Context, r request, within time.Duration) ([
 		}
 		return nil, unsettled(r.changes && connected.Load(), err)
 	}
+
 	if response.StatusCode/100 != 2 {
 		failure := errorOf(response.StatusCode, body, r.changes)
 		if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 31); err == nil {
@@ -86,6 +91,7 @@ func (e *endpoint) send(ctx context.Context, r request, within time.Duration) ([
 		}
 		return nil, failure
 	}
+
 	if !json.Valid(body) && (response.StatusCode != http.StatusNoContent || r.method != http.MethodDelete) {
 		return nil, unsettled(r.changes, fmt.Errorf("a response that is not JSON: %.*q", excerptMax, body))
 	}
@@ -102,6 +108,7 @@ func (e *endpoint) roundTrip(ctx context.Context, r request) (*http.Response, []
 	if err != nil {
 		return nil, nil, err
 	}
+
 	// With GetBody, the transport would repeat a push by itself, and hide that a response was lost.
 	outgoing.GetBody = nil
 	outgoing.Header = e.header.Clone()
@@ -109,11 +116,13 @@ func (e *endpoint) roundTrip(ctx context.Context, r request) (*http.Response, []
 	if r.idempotencyKey != "" {
 		outgoing.Header.Set("Idempotency-Key", r.idempotencyKey)
 	}
+
 	response, err := e.transport.RoundTrip(outgoing)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer response.Body.Close()
+
 	body, err := io.ReadAll(response.Body)
 	return response, readable(body), err
 }

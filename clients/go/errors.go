@@ -102,8 +102,10 @@ func errorOf(status int, body []byte, changes bool) *Error {
 		message := fmt.Sprintf("status %d, not from Switchboard: %.*q", status, excerptMax, body)
 		parsed = refusal{Error: apiError{Code: foreignCode(status), Message: message}}
 	}
+
 	failure := parsed.asError(changes)
-	failure.Status, failure.Body = status, body
+	failure.Status = status
+	failure.Body = body
 	return failure
 }
 
@@ -119,7 +121,8 @@ func foreignCode(status int) string {
 }
 
 func (r refusal) asError(changes bool) *Error {
-	code, applied := r.Error.Code, r.Error.Applied
+	code := r.Error.Code
+	applied := r.Error.Applied
 	switch {
 	case applied == "unknown", applied == "" && changes && code == "timeout":
 		code = CodeUnknown

@@ -45,7 +45,8 @@ func TestTwoCopiesOfTheExampleShareARoom(t *testing.T) {
 		address = s.run(program, "ws://")
 		socket := s.open(address, "user="+user+"&room="+room)
 		s.equal(must(nextMessage(socket)), Message{Event: "welcome", Topic: "room:" + room})
-		programs, sockets = append(programs, program), append(sockets, socket)
+		programs = append(programs, program)
+		sockets = append(sockets, socket)
 		for _, query := range []string{"user=", "user=carol&room=" + strings.Repeat("r", 200)} {
 			_, err := nextMessage(s.open(address, query))
 			s.equal(websocket.IsCloseError(err, websocket.ClosePolicyViolation), true)

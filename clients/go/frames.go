@@ -47,8 +47,10 @@ func parseFrame(messageType int, message []byte) (frame incoming, err error) {
 			return frame, errors.New("a binary frame is shorter than its length says")
 		}
 		end := 4 + int(binary.BigEndian.Uint32(message))
-		message, frame.payload = message[4:end], message[end:]
+		frame.payload = message[end:]
+		message = message[4:end]
 	}
+
 	if err = json.Unmarshal(message, &frame); err != nil {
 		err = json.Unmarshal(readable(message), &frame)
 	}
@@ -73,6 +75,7 @@ type shrinker interface{ shrunk() any }
 
 func (f outgoing) encode(frameBytesMax int) (messageType int, message []byte) {
 	body := f.encodeBody(frameBytesMax - envelopeBytesMax)
+
 	message = make([]byte, 4, envelopeBytesMax+len(body)+len(f.payload))
 	message = append(message, `{"type":"`+f.kind+`","`+f.numberName+`":`...)
 	message = strconv.AppendUint(message, f.number, 10)
@@ -80,6 +83,7 @@ func (f outgoing) encode(frameBytesMax int) (messageType int, message []byte) {
 		message = append(append(message, `,"body":`...), body...)
 	}
 	message = append(message, '}')
+
 	if f.payload == nil {
 		return websocket.TextMessage, message[4:]
 	}
@@ -91,7 +95,9 @@ func (f outgoing) encodeBody(bytesMax int) []byte {
 	if text, isEncoded := f.body.(json.RawMessage); isEncoded || f.body == nil {
 		return text
 	}
-	for body := f.body; ; {
+
+	body := f.body
+	for {
 		text := mustMarshal(body)
 		shorter, canShrink := body.(shrinker)
 		if len(text) <= bytesMax || !canShrink {

@@ -82,7 +82,8 @@ func (s *scene) server(settings RegistrySettings) server {
 		settings.Settings = patient(s.relayTo(s.apis[0]).url)
 	}
 	lines := &logBuffer{}
-	settings.Lease, settings.ErrorLog = orDefault(settings.Lease, time.Minute), log.New(lines, "", log.Lmicroseconds)
+	settings.Lease = orDefault(settings.Lease, time.Minute)
+	settings.ErrorLog = log.New(lines, "", log.Lmicroseconds)
 	registry := must(NewRegistry(settings))
 	s.Cleanup(func() {
 		// Some tests end without a way to the cluster.
@@ -136,7 +137,8 @@ type pusher interface {
 // deliver pushes until the outcome is delivered, which on a stalled machine takes repetitions.
 func (s *scene) deliver(from pusher, to Receiver, push Push) (result PushResult) {
 	s.Helper()
-	push.Timeout, push.IdempotencyKey = patience/2, orDefault(push.IdempotencyKey, unique("key"))
+	push.Timeout = patience / 2
+	push.IdempotencyKey = orDefault(push.IdempotencyKey, unique("key"))
 	s.eventually(fmt.Sprint("a push is delivered to ", to), func() bool {
 		var err error
 		if result, err = from.Push(s.ctx, to, push); result.Outcome != OutcomeDelivered {

@@ -69,7 +69,7 @@ type openCall struct {
 	bytes        int
 	public       *IncomingCall
 	registration *Registration
-	from         origin
+	from         responder
 	ctx          context.Context
 	cancel       context.CancelFunc
 	timer        *timer
@@ -79,10 +79,10 @@ type openCall struct {
 }
 
 // OpenCall returns the call with this ID that waits for the answer of the socket, or nil.
-func (g *Registration) OpenCall(id string) *IncomingCall {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	if c := g.calls[id]; c != nil && c.hasBegun {
+func (reg *Registration) OpenCall(id string) *IncomingCall {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	if c := reg.calls[id]; c != nil && c.hasBegun {
 		return c.public
 	}
 	return nil
@@ -111,6 +111,7 @@ func (c *IncomingCall) Interruption() string {
 	mu := &c.open.registration.registry.mu
 	mu.Lock()
 	defer mu.Unlock()
+
 	if c.open.ending == statusAnswered {
 		return ""
 	}
@@ -122,19 +123,21 @@ func (c *IncomingCall) answer(answer callAnswer, err error) {
 	if c == nil {
 		return
 	}
+
 	if err != nil {
 		failure := &HandlerError{Code: "invalid", Message: "the answer has no JSON form: " + err.Error()}
 		answer = callAnswer{Status: statusAnswered, Error: failure}
 	}
+
 	mu := &c.open.registration.registry.mu
 	mu.Lock()
 	defer mu.Unlock()
 	c.open.finish(answer)
 }
 
-func (r *Registry) takeCall(request *callRequest, trace Trace, from origin) {
-	g := r.find(request.Connection)
-	if refusal := r.refuseCall(g, request.ID); refusal != "" {
+func (r *Registry) takeCall(request *callRequest, trace Trace, from responder) {
+	reg := r.find(request.Connection)
+	if refusal := r.refuseCall(reg, request.ID); refusal != "" {
 		from.answer(callResult{callAnswer{Status: refusal}})
 		return
 	}
@@ -145,7 +148,7 @@ func (r *Registry) takeCall(request *callRequest, trace Trace, from origin) {
 		return
 	}
 
-	c := &openCall{id: request.ID, bytes: len(request.Data), registration: g, from: from}
+	c := &openCall{id: request.ID, bytes: len(request.Data), registration: reg, from: from}
 	c.public = &IncomingCall{
 		ID: request.ID, Event: request.Event, Data: request.Data, Timeout: fromMillis(request.TimeoutMs),
 		Granted: request.Granted, Trace: trace, open: c,
@@ -153,26 +156,29 @@ func (r *Registry) takeCall(request *callRequest, trace Trace, from origin) {
 	if request.Data == nil {
 		c.public.Data = json.RawMessage("null")
 	}
+
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.timer = r.after(c.public.Timeout, func() { c.finish(callAnswer{Status: statusTimeout}) })
 	from.onCancel(func() { c.finish(callAnswer{Status: statusCancelled}) })
-	if g.calls == nil {
-		g.calls = map[string]*openCall{}
+
+	if reg.calls == nil {
+		reg.calls = map[string]*openCall{}
 	}
-	g.calls[c.id] = c
+	reg.calls[c.id] = c
 	r.openCalls++
+
 	// A full queue ends the registration, and with it this call.
-	g.enqueue(c)
+	reg.enqueue(c)
 }
 
-func (r *Registry) refuseCall(g *Registration, id string) status {
-	if obstacle := g.obstacle(); obstacle != "" {
-		return obstacle
+func (r *Registry) refuseCall(reg *Registration, id string) status {
+	if blockedStatus := reg.blockedStatus(); blockedStatus != "" {
+		return blockedStatus
 	}
-	if _, takesCalls := g.client.(CallReceiver); !takesCalls {
+	if _, takesCalls := reg.client.(CallReceiver); !takesCalls {
 		return statusUnsupported
 	}
-	if r.openCalls >= r.settings.CallsMax || len(g.calls) >= callsPerSocketMax || g.calls[id] != nil {
+	if r.openCalls >= r.settings.CallsMax || len(reg.calls) >= callsPerSocketMax || reg.calls[id] != nil {
 		return statusBusy
 	}
 	return ""
@@ -182,8 +188,8 @@ func (c *openCall) size() int { return c.bytes }
 
 // begin checks the lease once more, because the call may have waited in the queue.
 func (c *openCall) begin() bool {
-	if obstacle := c.registration.obstacle(); obstacle != "" {
-		c.finish(callAnswer{Status: obstacle})
+	if blockedStatus := c.registration.blockedStatus(); blockedStatus != "" {
+		c.finish(callAnswer{Status: blockedStatus})
 	}
 	c.hasBegun = c.ending == ""
 	return c.hasBegun
@@ -201,18 +207,20 @@ func (c *openCall) finish(answer callAnswer) {
 	if c.ending != "" {
 		return
 	}
+
 	c.ending = answer.Status
 	c.timer.stop()
 	c.cancel()
 	delete(c.registration.calls, c.id)
 	c.registration.registry.openCalls--
+
 	if answer.Status != statusCancelled {
 		c.from.answer(callResult{answer})
 	}
 }
 
-func (g *Registration) disconnectCalls() {
-	for _, c := range g.calls {
+func (reg *Registration) disconnectCalls() {
+	for _, c := range reg.calls {
 		if c.hasBegun {
 			c.finish(callAnswer{Status: statusDisconnected})
 		} else {

@@ -10,13 +10,13 @@ import (
 // repeatAfter is the minimum time between two lines about the same kind of failure.
 const repeatAfter = 10 * time.Second
 
-// troubleUnavailable is the kind of all failures that the cluster or the network must mend.
-const troubleUnavailable = "unavailable"
+// failureUnavailable is the kind of all failures that the cluster or the network must mend.
+const failureUnavailable = "unavailable"
 
 type logState struct {
-	lines outbox
-	// troubles are the kinds of failures that were logged since the latest recovery.
-	troubles map[string]bool
+	lines callbackQueue
+	// reported has the kinds of failures that were logged since the latest recovery.
+	reported map[string]bool
 	// latest has the time of the latest line of each kind. The number of kinds is fixed.
 	latest map[string]time.Time
 }
@@ -35,17 +35,17 @@ func (r *Registry) logRarely(kind, format string, arguments ...any) {
 	}
 }
 
-// logTrouble logs a lasting failure once.
-func (r *Registry) logTrouble(kind, format string, arguments ...any) {
-	if !r.log.troubles[kind] {
-		r.log.troubles[kind] = true
+// logOnce logs a lasting failure once.
+func (r *Registry) logOnce(kind, format string, arguments ...any) {
+	if !r.log.reported[kind] {
+		r.log.reported[kind] = true
 		r.logf(format, arguments...)
 	}
 }
 
 func (r *Registry) logRecovery() {
-	if len(r.log.troubles) > 0 {
-		r.log.troubles = map[string]bool{}
+	if len(r.log.reported) > 0 {
+		r.log.reported = map[string]bool{}
 		r.logf("recovered: connected again through %s, with the session %s", r.carrier.current.name(), r.session.id)
 	}
 }

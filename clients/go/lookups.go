@@ -77,6 +77,7 @@ func (s *Service) Users(ctx context.Context, users []string) (map[string]User, e
 	if len(users) == 0 {
 		return map[string]User{}, nil
 	}
+
 	var answer struct {
 		Users    map[string]User `json:"users"`
 		Revision uint64          `json:"revision"`
@@ -85,6 +86,7 @@ func (s *Service) Users(ctx context.Context, users []string) (map[string]User, e
 	if err := s.lookUp(ctx, r, &answer); err != nil {
 		return nil, err
 	}
+
 	for user, state := range answer.Users {
 		state.Revision = answer.Revision
 		answer.Users[user] = state.named(user)
@@ -114,8 +116,10 @@ func (s *Service) Members(ctx context.Context, topic string) (Members, error) {
 	if failure := ToTopic(topic).check(); failure != nil {
 		return Members{}, failure
 	}
+
 	var all Members
-	for parameters := (url.Values{"limit": {itemsPerPage}}); ; {
+	parameters := url.Values{"limit": {itemsPerPage}}
+	for {
 		var page struct {
 			Members
 			NextCursor string `json:"next_cursor"`
@@ -124,12 +128,14 @@ func (s *Service) Members(ctx context.Context, topic string) (Members, error) {
 		if err := s.lookUp(ctx, r, &page); err != nil {
 			return Members{}, err
 		}
+
 		all.Members = append(all.Members, page.Members.Members...)
 		for _, gateway := range page.Unknown {
 			if !contains(all.Unknown, gateway) {
 				all.Unknown = append(all.Unknown, gateway)
 			}
 		}
+
 		if page.NextCursor == "" {
 			return all, nil
 		}
@@ -149,6 +155,7 @@ func (s *Service) lookUp(ctx context.Context, r request, answer any) error {
 	if failure != nil {
 		return failure
 	}
+
 	if json.Unmarshal(body, answer) != nil {
 		return errForeign(false)
 	}

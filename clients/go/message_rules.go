@@ -42,8 +42,10 @@ func (s *Service) SetMessageRule(ctx context.Context, rule MessageRule) (Message
 	if rule.Age < 0 {
 		return MessageRule{}, errorf(CodeBadRequest, "Age: %v is negative", rule.Age)
 	}
+
 	body := ruleBody{rule, (millis(rule.Age) + 999) / 1000}
 	body.Name = ""
+
 	var answer ruleBody
 	r := request{method: http.MethodPut, path: "/v1/message-rules/" + segment(rule.Name), body: mustMarshal(body)}
 	err := s.change(ctx, r, 0, &answer)
@@ -64,6 +66,7 @@ func (s *Service) MessageRules(ctx context.Context) (rules []MessageRule, _ erro
 	if err := s.lookUp(ctx, request{path: "/v1/message-rules" + s.query(url.Values{})}, &list); err != nil {
 		return nil, err
 	}
+
 	for _, body := range list.Rules {
 		rules = append(rules, body.rule())
 	}

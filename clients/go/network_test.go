@@ -129,7 +129,8 @@ func (r *relay) cut() {
 		link[0].Close()
 		link[1].Close()
 	}
-	r.links, r.isCut = nil, true
+	r.links = nil
+	r.isCut = true
 }
 
 // cutOff cuts a relay, and waits until the registry has noticed that.

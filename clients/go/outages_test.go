@@ -14,7 +14,8 @@ import (
 func TestChurnInAnOutageLeavesNothingQueued(t *testing.T) {
 	s := begin(t)
 	way := s.relayTo(s.apis[0])
-	on, room := s.server(RegistrySettings{Settings: patient(way.url)}), unique("room")
+	on := s.server(RegistrySettings{Settings: patient(way.url)})
+	room := unique("room")
 	stays := s.connect(on, RegisterOptions{})
 	s.cutOff(on, way)
 	s.logs(on, "trying again")
@@ -47,7 +48,9 @@ func TestAQueuedWriteDoesNotOutliveTheLease(t *testing.T) {
 	s := begin(t)
 	way := s.relayTo(s.apis[0])
 	on := s.server(RegistrySettings{Settings: patient(way.url), Lease: scaled(3 * time.Second)})
-	c, entered, unblock := newSocket(unique("user")), make(chan Message, 10), make(chan struct{})
+	c := newSocket(unique("user"))
+	entered := make(chan Message, 10)
+	unblock := make(chan struct{})
 	c.before = func(message Message) {
 		entered <- message
 		<-unblock
@@ -62,7 +65,7 @@ func TestAQueuedWriteDoesNotOutliveTheLease(t *testing.T) {
 	s.eventually("the queue is empty", func() bool {
 		on.mu.Lock()
 		defer on.mu.Unlock()
-		return !c.outbox.running
+		return !c.callbacks.running
 	})
 	s.equal(len(c.messages), 0)
 }

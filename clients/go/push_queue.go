@@ -64,8 +64,10 @@ func (r *Registry) Push(ctx context.Context, to Receiver, push Push) (PushResult
 func (r *Registry) StartPush(to Receiver, push Push) *PendingPush {
 	p := &PendingPush{registry: r, tried: attemptsOf(push), done: make(chan struct{})}
 	failure := firstError(to.check(), p.encode(to, push))
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	q := &r.pushes
 	q.unfinished++
 	if failure == nil {
@@ -75,12 +77,15 @@ func (r *Registry) StartPush(to Receiver, push Push) *PendingPush {
 		p.fail(failure)
 		return p
 	}
+
 	q.lastNumber++
 	p.number = q.lastNumber
 	p.queued = q.queued.PushBack(p)
 	q.queuedBytes += p.frameBytes
+
 	within := r.service.cluster.pushDeadline + push.Timeout
 	p.expiry = r.after(within, func() { p.giveUp(fmt.Errorf("no result within %v", within)) })
+
 	r.start()
 	r.sendPushes()
 	return p
@@ -102,10 +107,13 @@ func (p *PendingPush) encode(to Receiver, push Push) *Error {
 	if failure != nil {
 		return failure
 	}
+
 	body.IdempotencyKey = p.tried.idempotencyKey
-	p.body, p.payloadBytes = mustMarshal(body), len(body.Data)
+	p.body = mustMarshal(body)
+	p.payloadBytes = len(body.Data)
 	if binary, isBinary := push.Data.([]byte); isBinary {
-		p.payload, p.payloadBytes = append([]byte{}, binary...), base64.StdEncoding.EncodedLen(len(binary))
+		p.payload = append([]byte{}, binary...)
+		p.payloadBytes = base64.StdEncoding.EncodedLen(len(binary))
 	}
 	p.frameBytes = envelopeBytesMax + len(p.body) + len(p.payload)
 	return nil
@@ -119,6 +127,7 @@ func (r *Registry) admit(p *PendingPush) *Error {
 	if failure := p.checkSize(limits); failure != nil {
 		return failure
 	}
+
 	if r.phase == phaseClosing {
 		return unsettled(false, ErrClosed)
 	}
@@ -143,21 +152,27 @@ func (p *PendingPush) checkSize(limits hello) *Error {
 
 // sendPushes sends as many queued pushes as the carrier takes.
 func (r *Registry) sendPushes() {
-	q, s := &r.pushes, r.carrier.current
+	q := &r.pushes
+	s := r.carrier.current
 	if !s.holdsSession() || s.isSilent() || (q.open > 0 && q.openOn != s) {
 		return
 	}
+
 	for q.queued.Len() > 0 && q.open < s.hello.PushesMax && q.openBytes < openBytesMax {
 		p := q.queued.Front().Value.(*PendingPush)
 		if failure := p.checkSize(s.hello); failure != nil {
 			p.fail(failure)
 			continue
 		}
+
 		p.dequeue()
 		p.isOpen = true
-		q.open, q.openBytes, q.openOn = q.open+1, q.openBytes+p.frameBytes, s
+		q.open++
+		q.openBytes += p.frameBytes
+		q.openOn = s
 		s.request("push", p.body, p.payload, func(answer response) {
-			q.open, q.openBytes = q.open-1, q.openBytes-p.frameBytes
+			q.open--
+			q.openBytes -= p.frameBytes
 			p.answered(answer)
 			r.sendPushes()
 		})
@@ -167,6 +182,7 @@ func (r *Registry) sendPushes() {
 func (p *PendingPush) answered(answer response) {
 	p.isOpen = false
 	failure := answer.failure(true)
+
 	switch {
 	case isClosed(p.done):
 	case failure == nil:
@@ -183,6 +199,7 @@ func (p *PendingPush) answered(answer response) {
 func (p *PendingPush) requeue() {
 	q := &p.registry.pushes
 	q.queuedBytes += p.frameBytes
+
 	for later := q.queued.Front(); later != nil; later = later.Next() {
 		if later.Value.(*PendingPush).number > p.number {
 			p.queued = q.queued.InsertBefore(p, later)
@@ -219,16 +236,23 @@ func (p *PendingPush) finish(result PushResult, err error) {
 	r := p.registry
 	p.dequeue()
 	p.expiry.stop()
-	p.result, p.err, p.body, p.payload = result, err, nil, nil
+
+	p.result = result
+	p.err = err
+	p.body = nil
+	p.payload = nil
 	close(p.done)
-	if r.pushes.unfinished--; r.pushes.unfinished == 0 {
+
+	r.pushes.unfinished--
+	if r.pushes.unfinished == 0 {
 		r.announceChange()
 	}
 }
 
 // abandonPushes ends the queued pushes, which after the end of all streams are all pushes.
 func (r *Registry) abandonPushes() {
-	for queued := &r.pushes.queued; queued.Len() > 0; {
+	queued := &r.pushes.queued
+	for queued.Len() > 0 {
 		queued.Front().Value.(*PendingPush).giveUp(ErrClosed)
 	}
 }

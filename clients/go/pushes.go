@@ -129,6 +129,7 @@ func (p Push) body(to receiverFields) (pushBody, *Error) {
 		ttl := millis(longer(p.TTL, 0))
 		body.TTLMs = &ttl
 	}
+
 	if p.Timeout < 0 || p.Timeout > pushTimeoutMax {
 		return body, errorf(CodeBadRequest, "Timeout: not within 0 and %v", pushTimeoutMax)
 	}
@@ -138,6 +139,7 @@ func (p Push) body(to receiverFields) (pushBody, *Error) {
 			return body, errorf(CodeBadRequest, "Data: %v", err)
 		}
 	}
+
 	return body, firstError(
 		checkOptionalName("Event", p.Event, nameBytesMax),
 		checkOptionalName("IdempotencyKey", p.IdempotencyKey, nameBytesMax),
@@ -150,6 +152,7 @@ func (p Push) httpBody(to receiverFields) ([]byte, *Error) {
 	if failure != nil {
 		return nil, failure
 	}
+
 	if binary, isBinary := p.Data.([]byte); isBinary {
 		text := base64.StdEncoding.EncodeToString(binary)
 		body.DataB64 = &text
@@ -189,6 +192,7 @@ func (a attempts) answered(body []byte) (PushResult, error) {
 func (a attempts) reported(report pushReport) (PushResult, error) {
 	result := report.PushResult
 	result.IdempotencyKey = a.idempotencyKey
+
 	if a.lost && result.Outcome == OutcomeFailed && result.Position == "" {
 		return a.failed(errorf(CodeUnavailable, "no connection was reached"))
 	}
@@ -212,7 +216,9 @@ func (a attempts) failed(failure *Error) (PushResult, error) {
 		result.Outcome = OutcomeUnavailable
 	case failure.Code == "offline":
 		offline := true
-		result.Outcome, result.Offline, result.Queued = OutcomeOffline, &offline, failure.refusal.Queued
+		result.Outcome = OutcomeOffline
+		result.Offline = &offline
+		result.Queued = failure.refusal.Queued
 		if revision := failure.refusal.AsOfRevision; revision != nil {
 			result.Revision = *revision
 		}

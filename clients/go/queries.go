@@ -20,7 +20,7 @@ type query struct {
 	TimeoutMs   int64    `json:"timeout_ms"`
 }
 
-func (q *query) start(r *Registry, from origin) {
+func (q *query) start(r *Registry, from responder) {
 	switch q.Query {
 	case "counts":
 		counts := make([]int, len(q.Topics))
@@ -58,7 +58,7 @@ func (s *topicState) version(name string) uint64 {
 // watcher is a query for members that waits for their next change.
 type watcher struct {
 	query *query
-	from  origin
+	from  responder
 	timer *timer
 }
 
@@ -80,18 +80,21 @@ func (p memberPage) shrunk() any {
 	if len(p.Members) == 0 {
 		return emptyResult
 	}
-	p.Members, p.More = p.Members[:len(p.Members)/2], true
+	p.Members = p.Members[:len(p.Members)/2]
+	p.More = true
 	return p
 }
 
-func (r *Registry) watchMembers(q *query, from origin) {
+func (r *Registry) watchMembers(q *query, from responder) {
 	if q.Known == nil || *q.Known != r.topics.version(q.Topic) {
 		from.answer(r.pageOfMembers(q))
 		return
 	}
+
 	w := &watcher{query: q, from: from}
 	w.timer = r.after(fromMillis(q.TimeoutMs), func() { r.answerWatcher(w) })
 	from.onCancel(func() { r.dropWatcher(w) })
+
 	if r.topics.watchers[q.Topic] == nil {
 		r.topics.watchers[q.Topic] = map[*watcher]struct{}{}
 	}
@@ -106,7 +109,8 @@ func (r *Registry) answerWatcher(w *watcher) {
 func (r *Registry) dropWatcher(w *watcher) {
 	w.timer.stop()
 	watchers := r.topics.watchers[w.query.Topic]
-	if delete(watchers, w); len(watchers) == 0 {
+	delete(watchers, w)
+	if len(watchers) == 0 {
 		delete(r.topics.watchers, w.query.Topic)
 	}
 }
@@ -120,11 +124,12 @@ func (r *Registry) pageOfMembers(q *query) memberPage {
 		}
 	}
 	sort.Slice(later, func(a, b int) bool { return later[a].serial < later[b].serial })
+
 	page := memberPage{
 		Members: []pagedMember{}, More: len(later) > q.Limit, Count: len(all), Version: r.topics.version(q.Topic),
 	}
-	for _, g := range firstOf(later, q.Limit) {
-		page.Members = append(page.Members, pagedMember{g.serial, g.user, g.options.Device, g.options.Meta})
+	for _, reg := range firstOf(later, q.Limit) {
+		page.Members = append(page.Members, pagedMember{reg.serial, reg.user, reg.options.Device, reg.options.Meta})
 	}
 	return page
 }
@@ -149,10 +154,13 @@ func (r *Registry) largestTopics(q *query) topicList {
 			names = append(names, name)
 		}
 	}
+
 	sort.Slice(names, func(a, b int) bool {
-		first, second := counts[names[a]], counts[names[b]]
+		first := counts[names[a]]
+		second := counts[names[b]]
 		return first > second || (first == second && names[a] < names[b])
 	})
+
 	list := topicList{[][2]any{}}
 	for _, name := range firstOf(names, q.Limit) {
 		list.Topics = append(list.Topics, [2]any{name, counts[name]})
@@ -168,9 +176,10 @@ func (r *Registry) countSubscribers(connections []string) map[string]int {
 			counts[name] = len(t.members)
 		}
 	}
+
 	for _, id := range connections {
-		if g := r.find(id); g != nil {
-			for name := range g.memberships {
+		if reg := r.find(id); reg != nil {
+			for name := range reg.memberships {
 				counts[name]++
 			}
 		}

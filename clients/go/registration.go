@@ -92,7 +92,7 @@ type Registration struct {
 	served bool
 	// unsent is the register operation, until a batch takes it.
 	unsent      *list.Element
-	outbox      outbox
+	callbacks   callbackQueue
 	memberships map[string]*membership
 	calls       map[string]*openCall
 	waiters     map[*waiter]struct{}
@@ -115,20 +115,23 @@ func (r *Registry) Register(user string, client Client, options RegisterOptions)
 	if client == nil {
 		return nil, errorf(CodeBadRequest, "client: nil")
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.phase == phaseClosing {
 		return nil, ErrClosed
 	}
+
 	r.start()
 	r.lastSerial++
-	g := &Registration{registry: r, client: client, serial: r.lastSerial, user: user, options: options}
-	g.arrived = time.Now()
-	g.ctx, g.cancel = context.WithCancel(context.Background())
-	r.registrations[g.serial] = g
-	g.unsent = r.session.unsent.PushBack(g)
+	reg := &Registration{registry: r, client: client, serial: r.lastSerial, user: user, options: options}
+	reg.arrived = time.Now()
+	reg.ctx, reg.cancel = context.WithCancel(context.Background())
+	r.registrations[reg.serial] = reg
+
+	reg.unsent = r.session.unsent.PushBack(reg)
 	r.syncChanges()
-	return g, nil
+	return reg, nil
 }
 
 func (o *RegisterOptions) check() *Error {
@@ -161,11 +164,11 @@ func (o *RegisterOptions) encodeMeta() *Error {
 }
 
 // Unregister takes a closed socket out of the directory and out of its topics. It can be repeated.
-func (g *Registration) Unregister() {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	g.end(ErrClosed)
-	g.registry.syncChanges()
+func (reg *Registration) Unregister() {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	reg.end(ErrClosed)
+	reg.registry.syncChanges()
 }
 
 // MayServe waits until the user is registered, so that every later push finds the socket, and this
@@ -174,65 +177,66 @@ func (g *Registration) Unregister() {
 //
 // If the cluster decides nothing for 3 s, a user with the policy [Multi] is served unregistered,
 // and the client gets Missed after its registration.
-func (g *Registration) MayServe(ctx context.Context) bool { return g.wait(ctx, g.beginServing) }
+func (reg *Registration) MayServe(ctx context.Context) bool { return reg.wait(ctx, reg.beginServing) }
 
 // Registered waits like MayServe, but through any outage: it returns true only for a registered
 // user.
-func (g *Registration) Registered(ctx context.Context) bool { return g.wait(ctx, g.isRegistered) }
+func (reg *Registration) Registered(ctx context.Context) bool { return reg.wait(ctx, reg.isRegistered) }
 
 // Send puts a message of your server into the write queue of the socket, from which Client.Push
 // gets it. It returns false if the registration has ended, or if the socket must not be served now.
-func (g *Registration) Send(message Message) bool {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	return g.obstacle() == "" && g.enqueue(&write{registration: g, message: &message, bytes: message.size()})
+func (reg *Registration) Send(message Message) bool {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	return reg.blockedStatus() == "" && reg.enqueue(&write{registration: reg, message: &message, bytes: message.size()})
 }
 
 // Connection returns the ID of the connection, and "" while the directory does not have it. A new
 // session gives the socket a new ID.
-func (g *Registration) Connection() string {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	if !g.granted {
+func (reg *Registration) Connection() string {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	if !reg.granted {
 		return ""
 	}
-	return "c-" + strings.TrimPrefix(g.registry.session.id, "s-") + "-" + strconv.FormatUint(g.serial, 10)
+	return "c-" + strings.TrimPrefix(reg.registry.session.id, "s-") + "-" + strconv.FormatUint(reg.serial, 10)
 }
 
 // Since returns the revision of the latest grant, which is higher for each new owner of a user.
-func (g *Registration) Since() uint64 {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	return g.since
+func (reg *Registration) Since() uint64 {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	return reg.since
 }
 
 // Owner returns the connection that has the place after a refusal with conflict, and otherwise nil.
-func (g *Registration) Owner() *Owner {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	return g.owner
+func (reg *Registration) Owner() *Owner {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	return reg.owner
 }
 
 // Done returns a channel that closes when the registration ends.
-func (g *Registration) Done() <-chan struct{} { return g.ctx.Done() }
+func (reg *Registration) Done() <-chan struct{} { return reg.ctx.Done() }
 
 // Err returns nil while the registration is open, an [*Error] if the cluster has refused it, and
 // otherwise [ErrClosed].
-func (g *Registration) Err() error {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	return g.err
+func (reg *Registration) Err() error {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	return reg.err
 }
 
 // wait takes the lock. It returns false if the registration or the context ends first.
-func (g *Registration) wait(ctx context.Context, holds func() bool) bool {
-	defer g.awaitClose(ctx)
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	for g.err == nil && !holds() {
+func (reg *Registration) wait(ctx context.Context, holds func() bool) bool {
+	defer reg.awaitClose(ctx)
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+
+	for reg.err == nil && !holds() {
 		woken := make(chan struct{})
-		w := g.await(func() bool {
-			if g.err == nil && !holds() {
+		w := reg.await(func() bool {
+			if reg.err == nil && !holds() {
 				return false
 			}
 			close(woken)
@@ -241,23 +245,26 @@ func (g *Registration) wait(ctx context.Context, holds func() bool) bool {
 		if w == nil {
 			continue
 		}
-		g.registry.mu.Unlock()
+
+		reg.registry.mu.Unlock()
 		err := waitFor(ctx, woken)
-		g.registry.mu.Lock()
+		reg.registry.mu.Lock()
 		if err != nil {
-			delete(g.waiters, w)
+			delete(reg.waiters, w)
 			return false
 		}
 	}
-	return g.err == nil
+
+	return reg.err == nil
 }
 
 // awaitClose takes the lock. It lets a client get its close code before the caller gives the socket
 // up.
-func (g *Registration) awaitClose(ctx context.Context) {
-	g.registry.mu.Lock()
-	closed := g.closed
-	g.registry.mu.Unlock()
+func (reg *Registration) awaitClose(ctx context.Context) {
+	reg.registry.mu.Lock()
+	closed := reg.closed
+	reg.registry.mu.Unlock()
+
 	if closed != nil {
 		ctx, cancel := context.WithTimeout(ctx, closeWait)
 		defer cancel()
@@ -266,31 +273,33 @@ func (g *Registration) awaitClose(ctx context.Context) {
 }
 
 // await runs isDone now, and after each change until it returns true. It returns nil if it is done.
-func (g *Registration) await(isDone func() bool) *waiter {
+func (reg *Registration) await(isDone func() bool) *waiter {
 	if isDone() {
 		return nil
 	}
+
 	w := &waiter{isDone}
-	g.keep(w)
+	reg.keep(w)
 	return w
 }
 
-func (g *Registration) keep(w *waiter) {
-	if g.waiters == nil {
-		g.waiters = map[*waiter]struct{}{}
+func (reg *Registration) keep(w *waiter) {
+	if reg.waiters == nil {
+		reg.waiters = map[*waiter]struct{}{}
 	}
-	g.waiters[w] = struct{}{}
-	g.registry.waiting[g] = struct{}{}
+	reg.waiters[w] = struct{}{}
+	reg.registry.waiting[reg] = struct{}{}
 }
 
 // wake runs the waiters. It takes them out first, because one of them may end the registration.
-func (g *Registration) wake() {
-	waiters := g.waiters
-	g.waiters = nil
-	delete(g.registry.waiting, g)
+func (reg *Registration) wake() {
+	waiters := reg.waiters
+	reg.waiters = nil
+	delete(reg.registry.waiting, reg)
+
 	for w := range waiters {
 		if !w.isDone() {
-			g.keep(w)
+			reg.keep(w)
 		}
 	}
 }
@@ -298,43 +307,44 @@ func (g *Registration) wake() {
 func (r *Registry) wakeAll() {
 	waiting := r.waiting
 	r.waiting = map[*Registration]struct{}{}
-	for g := range waiting {
-		g.wake()
+	for reg := range waiting {
+		reg.wake()
 	}
 	r.announceChange()
 }
 
-func (g *Registration) isRegistered() bool { return g.granted && g.registry.hasLease() }
+func (reg *Registration) isRegistered() bool { return reg.granted && reg.registry.hasLease() }
 
-// obstacle returns the status of a write that must not begin now, and otherwise "". A registration
-// can be nil.
-func (g *Registration) obstacle() status {
+// blockedStatus returns the status of a write that must not begin now, and otherwise "". A
+// registration can be nil.
+func (reg *Registration) blockedStatus() status {
 	switch {
-	case g == nil || g.err != nil:
+	case reg == nil || reg.err != nil:
 		return statusGone
-	case orDefault(g.options.Policy, Multi) != Multi && !g.isRegistered():
+	case orDefault(reg.options.Policy, Multi) != Multi && !reg.isRegistered():
 		return statusFenced
 	}
 	return ""
 }
 
 // beginServing reports whether the application may serve the socket, and notes that it does.
-func (g *Registration) beginServing() bool {
-	if g.obstacle() != "" || !(g.served || g.registry.session.isOutage) {
+func (reg *Registration) beginServing() bool {
+	if reg.blockedStatus() != "" || !(reg.served || reg.registry.session.isOutage) {
 		return false
 	}
-	g.served = true
+	reg.served = true
 	return true
 }
 
 // enqueue closes a socket whose queue is full, and then returns false.
-func (g *Registration) enqueue(j job) bool {
-	if g.err != nil {
+func (reg *Registration) enqueue(j job) bool {
+	if reg.err != nil {
 		return false
 	}
-	if !g.registry.enqueue(&g.outbox, j) {
-		g.registry.logRarely("slow", "closing a socket of %q, because it reads too slowly", g.user)
-		g.evict(ErrClosed, closeTryAgain, "slow_consumer")
+
+	if !reg.registry.enqueue(&reg.callbacks, j) {
+		reg.registry.logRarely("slow", "closing a socket of %q, because it reads too slowly", reg.user)
+		reg.evict(ErrClosed, closeTryAgain, "slow_consumer")
 		return false
 	}
 	return true
@@ -348,69 +358,76 @@ func (n missedNotice) begin() bool { return n.registration.err == nil }
 func (n missedNotice) run() error  { n.registration.client.Missed(); return nil }
 func (missedNotice) end(error)     {}
 
-func (g *Registration) tellMissed() {
-	if jobs := g.outbox.jobs; len(jobs) > 0 {
+func (reg *Registration) tellMissed() {
+	if jobs := reg.callbacks.jobs; len(jobs) > 0 {
 		if _, isQueued := jobs[len(jobs)-1].(missedNotice); isQueued {
 			return
 		}
 	}
-	g.enqueue(missedNotice{g})
+	reg.enqueue(missedNotice{reg})
 }
 
 // tellMissedWithLease tells the client of a fenced write when it may be served again. A socket
 // without a grant gets the notice with that grant.
-func (g *Registration) tellMissedWithLease() {
-	if g.awaitsLease || !g.granted {
+func (reg *Registration) tellMissedWithLease() {
+	if reg.awaitsLease || !reg.granted {
 		return
 	}
-	g.awaitsLease = true
-	g.await(func() bool {
-		if g.awaitsLease = g.granted && g.obstacle() == statusFenced; !g.awaitsLease && g.granted {
-			g.tellMissed()
+
+	reg.awaitsLease = true
+	reg.await(func() bool {
+		reg.awaitsLease = reg.granted && reg.blockedStatus() == statusFenced
+		if !reg.awaitsLease && reg.granted {
+			reg.tellMissed()
 		}
-		return !g.awaitsLease
+		return !reg.awaitsLease
 	})
 }
 
 // evict stops serving a socket, and then closes it.
-func (g *Registration) evict(cause error, code int, reason string) {
-	if g.err == nil {
-		g.end(cause)
+func (reg *Registration) evict(cause error, code int, reason string) {
+	if reg.err == nil {
+		reg.end(cause)
 		closed := make(chan struct{})
-		g.closed = closed
-		g.registry.spawn(func() {
+		reg.closed = closed
+		reg.registry.spawn(func() {
 			defer close(closed)
-			g.client.Close(code, truncate(reason, closeReasonBytesMax))
+			reg.client.Close(code, truncate(reason, closeReasonBytesMax))
 		})
-		g.registry.syncSoon()
+		reg.registry.syncSoon()
 	}
 }
 
-func (g *Registration) end(cause error) {
-	if g.err != nil {
+func (reg *Registration) end(cause error) {
+	if reg.err != nil {
 		return
 	}
-	r := g.registry
-	g.err, g.granted = cause, false
-	g.cancel()
-	delete(r.registrations, g.serial)
-	delete(r.session.pending, g)
+
+	r := reg.registry
+	reg.err = cause
+	reg.granted = false
+	reg.cancel()
+	delete(r.registrations, reg.serial)
+	delete(r.session.pending, reg)
+
 	// A socket that comes and goes during an outage leaves nothing in the queue.
-	if g.unsent != nil {
-		r.session.unsent.Remove(g.unsent)
-		g.unsent = nil
+	if reg.unsent != nil {
+		r.session.unsent.Remove(reg.unsent)
+		reg.unsent = nil
 	} else {
-		r.session.unsent.PushBack(departure(g.serial))
+		r.session.unsent.PushBack(unregistration(reg.serial))
 	}
-	for _, m := range g.memberships {
+
+	for _, m := range reg.memberships {
 		m.end(ErrClosed)
 	}
+
 	// Each job finds the registration ended, and reports that nothing was written.
-	for len(g.outbox.jobs) > 0 {
-		g.outbox.pop().begin()
+	for len(reg.callbacks.jobs) > 0 {
+		reg.callbacks.pop().begin()
 	}
-	g.disconnectCalls()
-	g.wake()
+	reg.disconnectCalls()
+	reg.wake()
 }
 
 // find returns the socket with this connection ID, or nil.

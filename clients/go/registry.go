@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	defaultLease       = 10 * time.Second
-	leaseMin, leaseMax = 3 * time.Second, time.Minute
-	defaultCallsMax    = 10000
+	defaultLease    = 10 * time.Second
+	leaseMin        = 3 * time.Second
+	leaseMax        = time.Minute
+	defaultCallsMax = 10000
 
 	// Maximum waits of Close: for the results of pushes, for the end of the session, for the log.
 	flushPushesTime = 2 * time.Second
@@ -73,7 +74,7 @@ type Registry struct {
 	// waiting has the registrations with waiters.
 	waiting   map[*Registration]struct{}
 	openCalls int
-	messages  outbox
+	messages  callbackQueue
 	carrier   carrierState
 	session   sessionState
 	topics    topicState
@@ -96,6 +97,7 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	settings.Name = orDefault(settings.Name, defaultName())
 	settings.Lease = orDefault(settings.Lease, defaultLease)
 	settings.CallsMax = orDefault(settings.CallsMax, defaultCallsMax)
@@ -103,6 +105,7 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 	if failure := settings.check(); failure != nil {
 		return nil, failure
 	}
+
 	r := &Registry{
 		settings:      settings,
 		service:       service,
@@ -110,10 +113,10 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 		closed:        make(chan struct{}),
 		registrations: map[uint64]*Registration{},
 		waiting:       map[*Registration]struct{}{},
-		carrier:       carrierState{next: service.cluster.endpoints[0], nudge: make(chan struct{}, 1)},
+		carrier:       carrierState{next: service.cluster.endpoints[0], wakeSearch: make(chan struct{}, 1)},
 		session:       sessionState{pending: map[*Registration]struct{}{}},
 		topics:        topicState{byName: map[string]*topic{}, watchers: map[string]map[*watcher]struct{}{}},
-		log:           logState{troubles: map[string]bool{}, latest: map[string]time.Time{}},
+		log:           logState{reported: map[string]bool{}, latest: map[string]time.Time{}},
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r, nil
@@ -158,6 +161,7 @@ func (r *Registry) start() {
 func (r *Registry) Ready(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.start()
 	if !r.waitUntil(ctx, func() bool { return r.phase == phaseClosing || r.hasLease() }) {
 		return ctx.Err()
@@ -202,10 +206,12 @@ func (r *Registry) Close(ctx context.Context) error {
 		r.mu.Unlock()
 		return waitFor(ctx, r.closed)
 	}
+
 	defer close(r.closed)
 	err := r.shutDown(ctx)
 	flushed := r.flushLog()
 	r.mu.Unlock()
+
 	r.service.Close()
 	ctx, cancel := context.WithTimeout(ctx, flushLogTime)
 	defer cancel()
@@ -220,12 +226,15 @@ func (r *Registry) shutDown(ctx context.Context) error {
 	for _, registration := range r.registrations {
 		registration.end(ErrClosed)
 	}
+
 	flushing, cancel := context.WithTimeout(ctx, flushPushesTime)
 	defer cancel()
 	r.waitUntil(flushing, func() bool { return r.pushes.unfinished == 0 })
+
 	ending, cancel := context.WithTimeout(ctx, endSessionTime)
 	defer cancel()
 	err := r.endSession(ending)
+
 	r.cancel()
 	r.session.stopTimers()
 	r.closeStreams()
@@ -240,6 +249,7 @@ func (r *Registry) waitUntil(ctx context.Context, holds func() bool) bool {
 			r.changed = make(chan struct{})
 		}
 		changed := r.changed
+
 		r.mu.Unlock()
 		err := waitFor(ctx, changed)
 		r.mu.Lock()

@@ -50,8 +50,10 @@ func TestARefusedSocketLearnsItsOwner(t *testing.T) {
 
 func TestABlockedSocketDelaysNobodyAndIsClosedWhenItsQueueIsFull(t *testing.T) {
 	s := begin(t)
-	on, room := s.server(RegistrySettings{}), unique("room")
-	blocked, entered := newSocket(unique("blocked")), make(chan Message, 1)
+	on := s.server(RegistrySettings{})
+	room := unique("room")
+	blocked := newSocket(unique("blocked"))
+	entered := make(chan Message, 1)
 	blocked.before = func(message Message) {
 		entered <- message
 		<-s.ctx.Done()
@@ -69,7 +71,8 @@ func TestABlockedSocketDelaysNobodyAndIsClosedWhenItsQueueIsFull(t *testing.T) {
 	s.deliver(on, ToUser(quick.user), Push{Event: "direct"})
 	s.gets(quick, "room", "direct")
 
-	queued, large := 0, Message{Binary: make([]byte, 1<<20)}
+	queued := 0
+	large := Message{Binary: make([]byte, 1<<20)}
 	for ; blocked.Send(large); queued++ {
 	}
 	s.equal([]any{queued, receive(s, blocked.closes)}, []any{31, "1013 slow_consumer"})
@@ -80,7 +83,8 @@ func TestABlockedSocketDelaysNobodyAndIsClosedWhenItsQueueIsFull(t *testing.T) {
 func TestCallbacksCanUseTheRegistryAndPanic(t *testing.T) {
 	s := begin(t)
 	on := s.server(RegistrySettings{})
-	c, other := newSocket(unique("user")), s.connect(on, RegisterOptions{})
+	c := newSocket(unique("user"))
+	other := s.connect(on, RegisterOptions{})
 	c.before = func(message Message) {
 		if message.Event == "panic" {
 			panic("broken handler")
@@ -110,7 +114,8 @@ func (asker) Ask(_ context.Context, message Message, acked func(reply any)) erro
 
 func TestAcknowledgementsOfClients(t *testing.T) {
 	s := begin(t)
-	on, room := s.server(RegistrySettings{}), unique("room")
+	on := s.server(RegistrySettings{})
+	room := unique("room")
 	c := asker{newSocket(unique("user"))}
 	s.register(on, c.socket, c, RegisterOptions{}, room)
 	receipt := s.deliver(on, ToUser(c.user), Push{Event: "ping", Ack: AckClient}).Results[0]
@@ -135,7 +140,8 @@ func (c subscriber) SubscriptionsChanged(topics []string, begins bool) {
 
 func TestAClientLearnsOfSubscriptionsByServices(t *testing.T) {
 	s := begin(t)
-	own, added := unique("own"), unique("added")
+	own := unique("own")
+	added := unique("added")
 	c := subscriber{newSocket(unique("user")), make(chan string, 10)}
 	s.register(s.server(RegistrySettings{}), c.socket, c, RegisterOptions{}, own)
 	change := func(verb string, topics ...string) string {
@@ -176,7 +182,8 @@ func TestAClientOfAGatewaySeesSocketsComeAndGo(t *testing.T) {
 
 func TestMoreSocketsThanABatchAndAPageHold(t *testing.T) {
 	s := begin(t)
-	on, room := s.server(RegistrySettings{}), unique("room")
+	on := s.server(RegistrySettings{})
+	room := unique("room")
 	var all sync.WaitGroup
 	for number := 0; number < 1010; number++ {
 		all.Add(1)
@@ -203,7 +210,8 @@ func TestLargeMetadataOverfillsNoBatchAndNoFrame(t *testing.T) {
 		must(on.Register("alice", &socket{}, options)).StartJoin("room")
 	}
 	on.mu.Lock()
-	batch, members := on.nextRequest(), on.pageOfMembers(&query{Topic: "room", Limit: 100})
+	batch := on.nextRequest()
+	members := on.pageOfMembers(&query{Topic: "room", Limit: 100})
 	on.mu.Unlock()
 	s.equal(len(mustMarshal(batch)) < batchMetaBytesMax+8192, true)
 

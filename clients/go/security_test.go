@@ -36,7 +36,8 @@ func (s *scene) run(program *exec.Cmd, text string) string {
 		// The test may have stopped the program.
 		_ = program.Process.Signal(syscall.SIGTERM)
 		defer time.AfterFunc(waitLimit, func() { _ = program.Process.Kill() }).Stop()
-		if _ = program.Wait(); s.Failed() {
+		_ = program.Wait()
+		if s.Failed() {
 			s.Logf("log of %s:\n%s", program.Path, errorLog)
 		}
 	})
@@ -74,7 +75,8 @@ func TestAGatewayAcceptsTokensOfEachKindOfKey(t *testing.T) {
 	_, edwards, err := ed25519.GenerateKey(rand.Reader)
 	s.ok(err)
 	secret := []byte(randomHex(20))
-	all, files := []SignerSettings{{Secret: secret}}, []string{}
+	all := []SignerSettings{{Secret: secret}}
+	files := []string{}
 	for _, key := range []crypto.Signer{
 		edwards, must(rsa.GenerateKey(rand.Reader, 2048)),
 		must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)),
@@ -136,7 +138,8 @@ func TestASecuredCluster(t *testing.T) {
 	settings.TLS = &tls.Config{RootCAs: authorities}
 
 	// Only the cluster knows that this key has no app, and so has the lower limit for topics.
-	on, long := s.server(RegistrySettings{Settings: settings}), strings.Repeat("t", 150)
+	on := s.server(RegistrySettings{Settings: settings})
+	long := strings.Repeat("t", 150)
 	c := s.connect(on, RegisterOptions{})
 	refused := c.StartJoin(long)
 	for turn := 0; turn < 40; turn++ {
@@ -158,8 +161,12 @@ func TestASecuredCluster(t *testing.T) {
 	s.deliver(s.serviceWith(inApp), ToTopic(long), Push{Event: "app"})
 	s.gets(tenant, "app")
 
-	wrongKey, untrusting, atNode := settings, settings, settings
-	wrongKey.Key, untrusting.TLS, atNode.APIs = "wrong", nil, []string{"https://" + node}
+	wrongKey := settings
+	untrusting := settings
+	atNode := settings
+	wrongKey.Key = "wrong"
+	untrusting.TLS = nil
+	atNode.APIs = []string{"https://" + node}
 	_, err := s.serviceWith(wrongKey).User(s.ctx, "alice")
 	s.fails(err, "unauthorized", "")
 	for words, mistaken := range map[string]Settings{

@@ -52,6 +52,7 @@ func (s *Service) Push(ctx context.Context, to Receiver, push Push) (PushResult,
 	if failure := to.check(); failure != nil {
 		return tried.failed(failure)
 	}
+
 	answer, failure := s.push(ctx, to.pushPath(), receiverFields{Topics: to.topics}, push, &tried)
 	if failure != nil {
 		return tried.failed(failure)
@@ -73,6 +74,7 @@ func (s *Service) PushToUsers(ctx context.Context, users []string, push Push) (m
 	if len(users) == 0 {
 		return results, nil
 	}
+
 	tried := attemptsOf(push)
 	var report usersReport
 	failure := checkNames("users", users, userBytesMax)
@@ -83,6 +85,7 @@ func (s *Service) PushToUsers(ctx context.Context, users []string, push Push) (m
 			failure = errForeign(true)
 		}
 	}
+
 	if failure != nil {
 		result, err := tried.failed(failure)
 		for _, user := range users {
@@ -90,6 +93,7 @@ func (s *Service) PushToUsers(ctx context.Context, users []string, push Push) (m
 		}
 		return results, err
 	}
+
 	for _, entry := range report.Results {
 		result, err := report.resultOf(entry, tried)
 		results[entry.User] = UserResult{result, err}
@@ -113,10 +117,12 @@ type userEntry struct {
 func (r usersReport) resultOf(entry userEntry, tried attempts) (PushResult, error) {
 	switch entry.Outcome {
 	case OutcomeDelivered, OutcomePartial, OutcomeFailed, OutcomeAccepted:
-		entry.ID, entry.Revision = orDefault(entry.ID, r.ID), orDefault(entry.Revision, r.Revision)
+		entry.ID = orDefault(entry.ID, r.ID)
+		entry.Revision = orDefault(entry.Revision, r.Revision)
 		entry.Stale = entry.Stale || r.Stale
 		return tried.reported(entry.pushReport)
 	}
+
 	code := string(entry.Outcome)
 	cause := apiError{Code: code, Message: "the result for this user is " + code}
 	return tried.failed(refusal{Error: cause, Queued: entry.Queued, AsOfRevision: entry.AsOfRevision}.asError(true))
@@ -130,6 +136,7 @@ func (s *Service) push(
 	if failure != nil {
 		return nil, failure
 	}
+
 	r := request{path: path + s.query(url.Values{}), body: body, idempotencyKey: tried.idempotencyKey, changes: true}
 	var answer []byte
 	answer, tried.lost, failure = s.cluster.repeat(ctx, r, s.cluster.pushDeadline, push.Timeout)
@@ -147,6 +154,7 @@ func (s *Service) query(parameters url.Values) string {
 	if age := s.consistency.MaxStale; age != 0 {
 		parameters.Set("max_stale_ms", strconv.FormatInt(millis(age), 10))
 	}
+
 	if len(parameters) == 0 {
 		return ""
 	}

@@ -15,7 +15,8 @@ func TestServicePushesToEachKindOfReceiver(t *testing.T) {
 	s := alone(t)
 	toProcess := make(chan Message, 1)
 	on := s.server(RegistrySettings{OnMessage: func(m Message) { toProcess <- m }})
-	room, hall := unique("a/b c"), unique("hall")
+	room := unique("a/b c")
+	hall := unique("hall")
 	c := s.connect(on, RegisterOptions{}, room, hall)
 	for _, to := range []Receiver{
 		ToUser(c.user), ToConnection(c.Connection()), ToTopic(room), ToTopics(hall, room), ToAll(),
@@ -43,7 +44,8 @@ func TestServicePushesToEachKindOfReceiver(t *testing.T) {
 
 func TestLookups(t *testing.T) {
 	s := begin(t)
-	on, room := s.server(RegistrySettings{}), unique("room")
+	on := s.server(RegistrySettings{})
+	room := unique("room")
 	for _, user := range []string{"..", "a/b?c#d %2F+é"} {
 		c := newSocket(user)
 		options := RegisterOptions{Device: "web", Remote: "203.0.113.7", Meta: map[string]int{"level": 7}}
@@ -71,7 +73,8 @@ func TestLookups(t *testing.T) {
 func TestInvalidArgumentsAreRefusedWithoutARequest(t *testing.T) {
 	s := begin(t)
 	api, requests := s.answeringAPI(200, "{}")
-	service, alice := s.serviceAt(api), ToUser("alice")
+	service := s.serviceAt(api)
+	alice := ToUser("alice")
 	for _, from := range []pusher{service, s.server(RegistrySettings{Settings: patient(api)})} {
 		refused := func(to Receiver, push Push, word string) {
 			s.Helper()

@@ -20,10 +20,12 @@ const (
 	// grantPoll is the interval of syncs while a user waits for another server.
 	grantPoll = 100 * time.Millisecond
 	// Pauses before the repetition of a failed sync.
-	firstRetry, longestRetry = 100 * time.Millisecond, 500 * time.Millisecond
+	firstRetry   = 100 * time.Millisecond
+	longestRetry = 500 * time.Millisecond
 	// Maximum of operations in a batch, and of their metadata. A busy cluster must apply a batch
 	// within 1 s, and each repetition takes as long.
-	batchMax, batchMetaBytesMax = 500, 128 << 10
+	batchMax          = 500
+	batchMetaBytesMax = 128 << 10
 )
 
 type sessionState struct {
@@ -35,7 +37,7 @@ type sessionState struct {
 	answered time.Time
 	revision uint64
 	draining bool
-	// unsent has the changes that no batch has taken yet: *Registration, *topic and departure.
+	// unsent has the changes that no batch has taken yet: *Registration, *topic and unregistration.
 	unsent list.List
 	// taken has the operations without results. Its first batchSize are the batch number seq.
 	taken     []operation
@@ -54,10 +56,10 @@ type sessionState struct {
 	isOutage    bool
 }
 
-// departure is the serial of a socket to unregister.
-type departure uint64
+// unregistration is the serial of a socket to unregister.
+type unregistration uint64
 
-func (d departure) operation() operation { return operation{Op: "unregister", Serial: uint64(d)} }
+func (d unregistration) operation() operation { return operation{Op: "unregister", Serial: uint64(d)} }
 
 type operation struct {
 	Op     string `json:"op"`
@@ -144,12 +146,15 @@ func (r *Registry) syncSoon() {
 
 // sync sends a sync, unless one is open or there is no stream for it.
 func (r *Registry) sync() {
-	s, carrier := &r.session, r.carrier.current
+	s := &r.session
+	carrier := r.carrier.current
 	if s.open != nil || r.phase != phaseRunning || !carrier.holdsSession() {
 		return
 	}
+
 	s.nextSync.stop()
 	r.expectResults()
+
 	open := &openSync{syncRequest: r.nextRequest(), sent: time.Now()}
 	open.overdue = r.after(r.settings.Lease/4, r.findCarrier)
 	s.open = open
@@ -167,12 +172,16 @@ func (r *Registry) nextRequest() (request syncRequest) {
 		s.taken = r.takeUnsent()
 		s.batchSize = len(s.taken)
 	}
+
 	if s.batchSize > 0 {
-		request.Seq, request.Ops = s.seq, withoutLateTakeovers(s.taken[:s.batchSize])
+		request.Seq = s.seq
+		request.Ops = withoutLateTakeovers(s.taken[:s.batchSize])
 	}
+
 	// The order of a map varies, so each of many waiting registrations gets its turn.
-	for g := range s.pending {
-		if request.Pending = append(request.Pending, g.serial); len(request.Pending) == batchMax {
+	for reg := range s.pending {
+		request.Pending = append(request.Pending, reg.serial)
+		if len(request.Pending) == batchMax {
 			break
 		}
 	}
@@ -180,29 +189,31 @@ func (r *Registry) nextRequest() (request syncRequest) {
 }
 
 func (r *Registry) takeUnsent() (operations []operation) {
-	unsent, metaBytes := &r.session.unsent, 0
-	var byUser rivals
+	unsent := &r.session.unsent
+	metaBytes := 0
+	var byUser socketsByUser
 
 	for unsent.Len() > 0 && len(operations) < batchMax && metaBytes < batchMetaBytesMax {
-		if g, isSocket := unsent.Front().Value.(*Registration); isSocket && g.awaitsAnswer() {
+		if reg, isSocket := unsent.Front().Value.(*Registration); isSocket && reg.awaitsAnswer() {
 			break
 		}
 
 		switch change := unsent.Remove(unsent.Front()).(type) {
 		case *topic:
 			operations = append(operations, change.take(r))
-		case departure:
+		case unregistration:
 			operations = append(operations, change.operation())
 		case *Registration:
 			if change.isLateTakeover() {
 				if byUser == nil {
-					byUser = r.rivals()
+					byUser = r.socketsByUser()
 				}
 				operations = append(operations, byUser.supersede(change)...)
 			}
 
 			meta, _ := change.options.Meta.(json.RawMessage)
-			change.unsent, metaBytes = nil, metaBytes+len(meta)
+			change.unsent = nil
+			metaBytes += len(meta)
 			operations = append(operations, operation{
 				Op: "register", Serial: change.serial, User: change.user, Since: change.since,
 				RegisterOptions: &change.options, registration: change,
@@ -218,21 +229,26 @@ func (r *Registry) syncAnswered(open *openSync, raw response) {
 		r.syncFailed(open, failure)
 		return
 	}
+
 	r.renew(open.sent, answer)
+
 	missed := map[*Registration]struct{}{}
 	isApplied := answer.Error == nil && len(answer.Results) == len(open.Ops)
 	if isApplied && len(open.Ops) > 0 {
 		r.session.seq++
 		r.settleBatch(answer.Results, missed)
 	}
+
 	for index, serial := range open.Pending {
-		if g := r.registrations[serial]; g != nil && index < len(answer.Granted) {
-			g.settle(operationResult{Granted: answer.Granted[index]}, missed)
+		if reg := r.registrations[serial]; reg != nil && index < len(answer.Granted) {
+			reg.settle(operationResult{Granted: answer.Granted[index]}, missed)
 		}
 	}
-	for g := range missed {
-		g.tellMissed()
+
+	for reg := range missed {
+		reg.tellMissed()
 	}
+
 	if isApplied {
 		r.syncSucceeded(fromMillis(answer.RenewEveryMs))
 	} else if answer.Error != nil {
@@ -247,32 +263,38 @@ func (r *Registry) syncAnswered(open *openSync, raw response) {
 func (r *Registry) renew(sent time.Time, answer syncResponse) {
 	s := &r.session
 	s.answered = time.Now()
-	s.serveUntil, s.revision = sent.Add(fromMillis(answer.ServeMs)), answer.Revision
+	s.serveUntil = sent.Add(fromMillis(answer.ServeMs))
+	s.revision = answer.Revision
 	s.renewEvery = fromMillis(answer.RenewEveryMs)
+
 	if answer.Draining && !s.draining && r.settings.OnDrain != nil {
 		r.spawn(r.settings.OnDrain)
 	}
 	s.draining = answer.Draining
+
 	for _, request := range answer.Requests {
 		r.release(request)
 	}
 }
 
 func (r *Registry) release(request release) {
-	if g := r.find(request.Connection); g != nil {
-		g.evict(ErrClosed, request.Code, request.Reason)
+	if reg := r.find(request.Connection); reg != nil {
+		reg.evict(ErrClosed, request.Code, request.Reason)
 	}
 }
 
 func (r *Registry) syncSucceeded(renewEvery time.Duration) {
 	s := &r.session
-	s.failures, s.isOutage = 0, false
+	s.failures = 0
+	s.isOutage = false
 	s.outageTimer.stop()
 	r.carrierWorks()
+
 	if len(s.taken) > 0 || s.unsent.Len() > 0 {
 		r.sync()
 		return
 	}
+
 	if len(s.pending) > 0 || renewEvery < grantPoll {
 		renewEvery = grantPoll
 	}
@@ -281,7 +303,8 @@ func (r *Registry) syncSucceeded(renewEvery time.Duration) {
 }
 
 func (r *Registry) syncFailed(open *openSync, failure *Error) {
-	s, carrier := &r.session, r.carrier.current
+	s := &r.session
+	carrier := r.carrier.current
 	switch failure.Status {
 	case 410:
 		s.serveUntil = time.Time{}
@@ -295,11 +318,13 @@ func (r *Registry) syncFailed(open *openSync, failure *Error) {
 			return
 		}
 	}
+
 	// A lost stream or session has its own line, if the next attach does not mend it.
 	if carrier.holdsSession() && s.failures > 0 {
-		r.logTrouble(troubleUnavailable, "the cluster confirms no changes; trying again: %s: %s",
+		r.logOnce(failureUnavailable, "the cluster confirms no changes; trying again: %s: %s",
 			carrier.name(), failure.Message)
 	}
+
 	s.failures++
 	s.nextSync.stop()
 	s.nextSync = r.after(shorter(time.Duration(s.failures)*firstRetry, longestRetry), r.sync)
@@ -313,6 +338,7 @@ func (r *Registry) splitBatch(failure *Error) {
 		s.batchSize /= 2
 		return
 	}
+
 	r.settleBatch([]operationResult{{Error: &apiError{Code: failure.Code, Message: failure.Message}}}, nil)
 	r.wakeAll()
 }
@@ -322,10 +348,12 @@ func (r *Registry) splitBatch(failure *Error) {
 func (r *Registry) settleBatch(results []operationResult, missed map[*Registration]struct{}) {
 	s := &r.session
 	batch := s.taken[:s.batchSize]
-	if s.taken = s.taken[s.batchSize:]; len(s.taken) == 0 {
+	s.taken = s.taken[s.batchSize:]
+	if len(s.taken) == 0 {
 		s.taken = nil
 	}
 	s.batchSize = len(s.taken)
+
 	for index, op := range batch {
 		switch result := results[index]; {
 		case op.registration != nil:
@@ -339,28 +367,31 @@ func (r *Registry) settleBatch(results []operationResult, missed map[*Registrati
 }
 
 // settle notes the result of a registration.
-func (g *Registration) settle(result operationResult, missed map[*Registration]struct{}) {
+func (reg *Registration) settle(result operationResult, missed map[*Registration]struct{}) {
 	switch {
-	case g.err != nil:
+	case reg.err != nil:
 	case result.Error != nil:
 		code := closeSuperseded
 		if result.Error.Code == "connection_limit" {
 			code = closeConnectionLimit
-		} else if result.Error.Temporary || (result.Error.Code == "conflict" && g.isTakeover()) {
+		} else if result.Error.Temporary || (result.Error.Code == "conflict" && reg.isTakeover()) {
 			// A late takeover may have been the newest socket.
 			code = closeTryAgain
 		}
-		g.owner = result.Error.Owner
-		g.evict(errorf(result.Error.Code, "%s", result.Error.Message), code, result.Error.Code)
+
+		reg.owner = result.Error.Owner
+		reg.evict(errorf(result.Error.Code, "%s", result.Error.Message), code, result.Error.Code)
 	case result.Granted != 0:
 		// Between two sessions, and before the first grant, no push was sent here.
-		if g.served && !g.granted {
-			missed[g] = struct{}{}
+		if reg.served && !reg.granted {
+			missed[reg] = struct{}{}
 		}
-		g.granted, g.served, g.since = true, true, result.Granted
-		delete(g.registry.session.pending, g)
+		reg.granted = true
+		reg.served = true
+		reg.since = result.Granted
+		delete(reg.registry.session.pending, reg)
 	case result.Pending:
-		g.registry.session.pending[g] = struct{}{}
+		reg.registry.session.pending[reg] = struct{}{}
 	}
 }
 
@@ -380,6 +411,7 @@ func (r *Registry) attached(sent time.Time, answer syncResponse) {
 	if answer.Session != r.session.id {
 		r.restart(answer.Session)
 	}
+
 	r.renew(sent, answer)
 	r.sync()
 	r.wakeAll()
@@ -389,23 +421,30 @@ func (r *Registry) attached(sent time.Time, answer syncResponse) {
 func (r *Registry) restart(id string) {
 	s := &r.session
 	if s.id != "" && r.phase == phaseRunning {
-		r.logTrouble("session "+s.id, "the session %s has ended, as when this process is blocked or cut off "+
+		r.logOnce("session "+s.id, "the session %s has ended, as when this process is blocked or cut off "+
 			"for longer than its lease of %v; registering %d sockets again", s.id, r.settings.Lease, len(r.registrations))
 	}
-	s.id, s.seq, s.taken, s.batchSize = id, 1, nil, 0
+
+	s.id = id
+	s.seq = 1
+	s.taken = nil
+	s.batchSize = 0
 	s.pending = map[*Registration]struct{}{}
 	s.unsent.Init()
 	r.rejoinTopics()
+
 	all := make([]*Registration, 0, len(r.registrations))
-	for _, g := range r.registrations {
-		all = append(all, g)
+	for _, reg := range r.registrations {
+		all = append(all, reg)
 	}
 	// A session takes only growing serials.
 	sort.Slice(all, func(a, b int) bool { return all[a].serial < all[b].serial })
-	for _, g := range all {
-		g.granted, g.unsent = false, s.unsent.PushBack(g)
+
+	for _, reg := range all {
+		reg.granted = false
+		reg.unsent = s.unsent.PushBack(reg)
 		// The connections of these calls have ended with their session.
-		g.disconnectCalls()
+		reg.disconnectCalls()
 	}
 }
 
@@ -413,7 +452,9 @@ func (r *Registry) restart(id string) {
 func (r *Registry) endSession(ctx context.Context) error {
 	var tried *stream
 	hasNewStream := func() bool { return r.carrier.current != tried && r.carrier.current.holdsSession() }
-	for ended := r.session.id == ""; !ended; {
+
+	ended := r.session.id == ""
+	for !ended {
 		if !r.waitUntil(ctx, func() bool { return ended || hasNewStream() }) {
 			message := "the session " + r.session.id + " was not ended, so it may last until its lease is over"
 			return &Error{Code: CodeUnavailable, Message: message, cause: ctx.Err()}
@@ -421,6 +462,7 @@ func (r *Registry) endSession(ctx context.Context) error {
 		if ended {
 			break
 		}
+
 		tried = r.carrier.current
 		tried.request("end", map[string]bool{"fenced": true}, nil, func(answer response) {
 			if answer.status == 204 || answer.status == 410 {

@@ -19,7 +19,8 @@ const (
 	ackDelay = 20 * time.Millisecond
 	// A stream is silent after 2.5 heartbeats, counted in ticks. A process that wakes from a pause
 	// gets one tick, and so reads its socket before it believes the silence.
-	ticksPerHeartbeat, silentTicks = 4, 10
+	ticksPerHeartbeat = 4
+	silentTicks       = 10
 	// readBytesMax is far above any frame of a carrier.
 	readBytesMax    = 64 << 20
 	readBufferBytes = 32 << 10
@@ -79,6 +80,7 @@ func (r response) failure(changes bool) *Error {
 func (r *Registry) dial(one *endpoint, within time.Duration) (*stream, *Error) {
 	ctx, cancel := context.WithTimeout(r.ctx, within)
 	defer cancel()
+
 	dialer := websocket.Dialer{TLSClientConfig: one.transport.TLSClientConfig, ReadBufferSize: readBufferBytes}
 	address := "ws" + strings.TrimPrefix(one.base, "http") + "/v1/sessions:stream"
 	socket, refusal, err := dialer.DialContext(ctx, address, one.header)
@@ -88,9 +90,11 @@ func (r *Registry) dial(one *endpoint, within time.Duration) (*stream, *Error) {
 		failure := errorOf(refusal.StatusCode, body, false)
 		failure.Message = fmt.Sprintf("%d %s: %s", failure.Status, failure.refusal.Error.Code, failure.Message)
 		return nil, failure
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, unsettled(false, err)
 	}
+
 	s := &stream{
 		registry: r, endpoint: one, socket: socket, wakeWriter: make(chan struct{}, 1),
 		requests: map[uint64]func(response){}, cancels: map[uint64]func(){},
@@ -122,6 +126,7 @@ func (s *stream) start() {
 		c.streams = map[*stream]struct{}{}
 	}
 	c.streams[s] = struct{}{}
+
 	s.scheduleTick()
 	go s.read()
 	go s.write()
@@ -138,9 +143,11 @@ func (s *stream) scheduleTick() {
 	r := s.registry
 	s.ticker = r.after(fromMillis(s.hello.HeartbeatMs)/ticksPerHeartbeat, func() {
 		s.scheduleTick()
-		if s.ticksSinceFrame++; s.ticksSinceFrame != silentTicks {
+		s.ticksSinceFrame++
+		if s.ticksSinceFrame != silentTicks {
 			return
 		}
+
 		if s == r.carrier.current {
 			r.findCarrier()
 		} else {
@@ -161,6 +168,7 @@ func (s *stream) send(frame outgoing) {
 	if s.isClosed {
 		return
 	}
+
 	s.unwritten = append(s.unwritten, frame)
 	select {
 	case s.wakeWriter <- struct{}{}:
@@ -176,6 +184,7 @@ func (s *stream) write() {
 		frames := s.unwritten
 		s.unwritten = nil
 		mu.Unlock()
+
 		for _, frame := range frames {
 			// The reader closes the stream, after the frames that the carrier sent before its end.
 			if s.socket.WriteMessage(frame.encode(s.hello.FrameBytesMax)) != nil {
@@ -202,6 +211,7 @@ func (s *stream) read() {
 			mu.Unlock()
 			return
 		}
+
 		task := taskOf(frame)
 		mu.Lock()
 		s.handle(frame, task)
@@ -212,7 +222,7 @@ func (s *stream) read() {
 // task is the body of a frame that needs a result.
 type task interface {
 	// start leads to one result, unless the sender cancels the frame.
-	start(r *Registry, from origin)
+	start(r *Registry, from responder)
 }
 
 // taskOf returns nil for other frames, and for a body that can't be read.
@@ -236,8 +246,10 @@ func (s *stream) handle(frame incoming, t task) {
 	if s.isClosed {
 		return
 	}
+
 	wasSilent := s.isSilent()
 	s.ticksSinceFrame = 0
+
 	switch {
 	case frame.Type == "response":
 		if answered := s.requests[frame.Re]; answered != nil {
@@ -247,7 +259,8 @@ func (s *stream) handle(frame incoming, t task) {
 	case frame.Type == "cancel":
 		s.cancel(frame.Re)
 	case frame.Type == "move":
-		if s.mustMove = true; s == r.carrier.current {
+		s.mustMove = true
+		if s == r.carrier.current {
 			r.findCarrier()
 		}
 	case frame.Type == "cutover":
@@ -255,6 +268,7 @@ func (s *stream) handle(frame incoming, t task) {
 	case frame.Seq != 0:
 		s.startTask(frame, t)
 	}
+
 	if wasSilent {
 		r.sendPushes()
 	}
@@ -265,11 +279,13 @@ func (s *stream) startTask(frame incoming, t task) {
 	if !s.ackTimer.isRunning() {
 		s.ackTimer = s.registry.after(ackDelay, s.acknowledge)
 	}
-	from := origin{s, frame.Seq}
+
+	from := responder{s, frame.Seq}
 	if t != nil {
 		t.start(s.registry, from)
 		return
 	}
+
 	if frame.Type == "deliver" || frame.Type == "query" {
 		s.registry.logRarely("unreadable", "dropping a %s frame whose JSON Go can't read", frame.Type)
 	}
@@ -295,13 +311,17 @@ func (s *stream) close(code int, cause error) {
 	if s.isClosed {
 		return
 	}
-	s.isClosed, s.unwritten = true, nil
+
+	s.isClosed = true
+	s.unwritten = nil
 	close(s.wakeWriter)
 	// With TLS, Close writes to the socket.
 	go s.socket.Close()
+
 	s.ackTimer.stop()
 	s.ticker.stop()
 	s.expiry.stop()
+
 	for seq := range s.cancels {
 		s.cancel(seq)
 	}
@@ -309,16 +329,17 @@ func (s *stream) close(code int, cause error) {
 		delete(s.requests, id)
 		answered(response{cause: cause})
 	}
+
 	s.registry.streamClosed(s, code, cause)
 }
 
-// origin is a frame of a carrier that needs a result.
-type origin struct {
+// responder answers a frame of a carrier that needs a result.
+type responder struct {
 	stream *stream
 	seq    uint64
 }
 
-func (o origin) answer(result any) {
+func (o responder) answer(result any) {
 	s := o.stream
 	delete(s.cancels, o.seq)
 	if o.seq > s.ackSeq {
@@ -328,4 +349,4 @@ func (o origin) answer(result any) {
 }
 
 // onCancel sets what happens when the sender gives up, or the stream closes, before the answer.
-func (o origin) onCancel(cancel func()) { o.stream.cancels[o.seq] = cancel }
+func (o responder) onCancel(cancel func()) { o.stream.cancels[o.seq] = cancel }

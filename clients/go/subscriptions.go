@@ -17,46 +17,57 @@ type subscription struct {
 }
 
 // subscribeForService answers when the directory has confirmed all topics, or at the timeout.
-func (r *Registry) subscribeForService(q *query, from origin) {
+func (r *Registry) subscribeForService(q *query, from responder) {
 	results := make([]status, len(q.Connections))
 	var waiting []*Registration
 	// One open result stands for this function, so that the query does not end before the loop.
-	open, isLate := 1, false
+	open := 1
+	isLate := false
+
 	expiry := r.after(orDefault(fromMillis(q.TimeoutMs), defaultWriteTimeout), func() {
 		isLate = true
-		for _, g := range waiting {
-			g.wake()
+		for _, reg := range waiting {
+			reg.wake()
 		}
 		r.syncChanges()
 	})
+
 	settled := func() {
-		if open--; open == 0 {
+		open--
+		if open == 0 {
 			expiry.stop()
 			from.answer(subscriptionResults{results, r.session.revision})
 		}
 	}
+
 	for index, id := range q.Connections {
-		result, g := &results[index], r.find(id)
-		if *result = statusGone; g == nil {
+		result := &results[index]
+		reg := r.find(id)
+		if reg == nil {
+			*result = statusGone
 			continue
 		}
-		s := g.beginSubscription(q.Topics)
-		open, waiting = open+1, append(waiting, g)
-		g.await(func() bool {
-			if *result = s.settle(isLate); *result != "" {
+
+		s := reg.beginSubscription(q.Topics)
+		open++
+		waiting = append(waiting, reg)
+		reg.await(func() bool {
+			*result = s.settle(isLate)
+			if *result != "" {
 				settled()
 			}
 			return *result != ""
 		})
 	}
+
 	settled()
 	r.syncChanges()
 }
 
-func (g *Registration) beginSubscription(topics []string) subscription {
-	s := subscription{registration: g}
+func (reg *Registration) beginSubscription(topics []string) subscription {
+	s := subscription{registration: reg}
 	for _, name := range topics {
-		m := g.subscribe(name)
+		m := reg.subscribe(name)
 		m.requests++
 		s.memberships = append(s.memberships, m)
 	}
@@ -65,11 +76,13 @@ func (g *Registration) beginSubscription(topics []string) subscription {
 
 // settle ends the request and returns its result, or returns "" while the request waits.
 func (s subscription) settle(isLate bool) status {
-	isConfirmed, hasFailed := true, false
+	isConfirmed := true
+	hasFailed := false
 	for _, m := range s.memberships {
 		isConfirmed = isConfirmed && m.topic.state == joinConfirmed
 		hasFailed = hasFailed || m.err != nil
 	}
+
 	switch {
 	case s.registration.err != nil:
 		return statusGone
@@ -86,7 +99,8 @@ func (s subscription) settle(isLate bool) status {
 // withdraw ends the memberships that nobody else has asked for.
 func (s subscription) withdraw() {
 	for _, m := range s.memberships {
-		if m.requests--; m.requests == 0 && !m.isActive && m.join == nil {
+		m.requests--
+		if m.requests == 0 && !m.isActive && m.join == nil {
 			m.end(ErrLeft)
 		}
 	}
@@ -96,7 +110,8 @@ func (s subscription) withdraw() {
 func (s subscription) activate() {
 	var added []string
 	for _, m := range s.memberships {
-		if m.requests--; !m.isActive {
+		m.requests--
+		if !m.isActive {
 			m.isActive = true
 			added = append(added, m.topic.name)
 		}
@@ -104,24 +119,28 @@ func (s subscription) activate() {
 	s.registration.tellSubscriptions(added, true)
 }
 
-func (r *Registry) unsubscribeForService(q *query, from origin) {
+func (r *Registry) unsubscribeForService(q *query, from responder) {
 	results := make([]status, len(q.Connections))
 	for index, id := range q.Connections {
-		g := r.find(id)
-		if results[index] = statusGone; g == nil {
+		reg := r.find(id)
+		if reg == nil {
+			results[index] = statusGone
 			continue
 		}
+
 		var removed []string
 		for _, name := range q.Topics {
-			if m := g.memberships[name]; m != nil {
+			if m := reg.memberships[name]; m != nil {
 				m.end(ErrLeft)
 				removed = append(removed, name)
 			}
 		}
-		g.tellSubscriptions(removed, false)
-		g.wake()
+
+		reg.tellSubscriptions(removed, false)
+		reg.wake()
 		results[index] = statusDone
 	}
+
 	from.answer(subscriptionResults{results, r.session.revision})
 	r.syncChanges()
 }

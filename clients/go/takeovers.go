@@ -13,23 +13,23 @@ import "time"
 const takeoverTime = 2 * time.Second
 
 // isTakeover reports whether the registration would displace other connections.
-func (g *Registration) isTakeover() bool { return g.options.Policy == NewestWins && g.since == 0 }
+func (reg *Registration) isTakeover() bool { return reg.options.Policy == NewestWins && reg.since == 0 }
 
-func (g *Registration) isLateTakeover() bool {
-	return g.isTakeover() && time.Since(g.arrived) > takeoverTime
+func (reg *Registration) isLateTakeover() bool {
+	return reg.isTakeover() && time.Since(reg.arrived) > takeoverTime
 }
 
 // awaitsAnswer reports whether the registration has to wait for the next response.
-func (g *Registration) awaitsAnswer() bool {
-	return g.isTakeover() && g.arrived.After(g.registry.session.answered)
+func (reg *Registration) awaitsAnswer() bool {
+	return reg.isTakeover() && reg.arrived.After(reg.registry.session.answered)
 }
 
 // withoutLateTakeovers returns a copy of a batch, in which late takeovers displace nobody.
 func withoutLateTakeovers(batch []operation) []operation {
 	operations := append([]operation{}, batch...)
 	for index, op := range operations {
-		if g := op.registration; g != nil && g.isLateTakeover() {
-			options := g.options
+		if reg := op.registration; reg != nil && reg.isLateTakeover() {
+			options := reg.options
 			options.Policy = OldestWins
 			operations[index].RegisterOptions = &options
 		}
@@ -37,31 +37,33 @@ func withoutLateTakeovers(batch []operation) []operation {
 	return operations
 }
 
-// rivals has the sockets of this process by user. Their order is certain, however late they are.
-type rivals map[string][]*Registration
+// socketsByUser has the sockets of this process by user. Their order is certain, however late they
+// are.
+type socketsByUser map[string][]*Registration
 
-func (r *Registry) rivals() rivals {
-	byUser := rivals{}
-	for _, g := range r.registrations {
-		byUser[g.user] = append(byUser[g.user], g)
+func (r *Registry) socketsByUser() socketsByUser {
+	byUser := socketsByUser{}
+	for _, reg := range r.registrations {
+		byUser[reg.user] = append(byUser[reg.user], reg)
 	}
 	return byUser
 }
 
 // supersede closes the earlier sockets whose place a socket takes, and returns the operations that
 // unregister them.
-func (byUser rivals) supersede(g *Registration) (operations []operation) {
-	for _, other := range byUser[g.user] {
-		isSamePlace := g.options.Per != PerDevice || other.options.Device == g.options.Device
-		if other.err != nil || other.serial >= g.serial || !isSamePlace {
+func (byUser socketsByUser) supersede(reg *Registration) (operations []operation) {
+	for _, other := range byUser[reg.user] {
+		isSamePlace := reg.options.Per != PerDevice || other.options.Device == reg.options.Device
+		if other.err != nil || other.serial >= reg.serial || !isSamePlace {
 			continue
 		}
 
-		// The place has to be free before the registration, so the departure leaves the queue's end.
+		// The place has to be free before the registration, so the unregistration moves from the
+		// end of the queue into this batch.
 		other.evict(ErrClosed, closeSuperseded, "")
-		unsent := &g.registry.session.unsent
+		unsent := &reg.registry.session.unsent
 		unsent.Remove(unsent.Back())
-		operations = append(operations, departure(other.serial).operation())
+		operations = append(operations, unregistration(other.serial).operation())
 	}
 	return operations
 }

@@ -86,6 +86,7 @@ func NewTokenSigner(settings SignerSettings) (*TokenSigner, error) {
 	if failure != nil {
 		return nil, failure
 	}
+
 	header := map[string]string{"alg": algorithm, "typ": "JWT"}
 	if settings.KeyID != "" {
 		header["kid"] = settings.KeyID
@@ -102,15 +103,20 @@ func (s *TokenSigner) Connection(user string, rights Rights) (string, error) {
 	if failure := checkName("user", user, userBytesMax); failure != nil {
 		return "", failure
 	}
-	now, all := time.Now(), s.claims
-	all.Subject, all.Rights = user, rights
+
+	now := time.Now()
+	all := s.claims
+	all.Subject = user
+	all.Rights = rights
 	// Without iat, a gateway refuses every token of a user who was once logged out.
 	all.IssuedAt = float64(now.UnixMilli()) / 1000
 	all.Expires = now.Add(orDefault(rights.TTL, defaultConnectionTTL)).Add(time.Second - 1).Unix()
+
 	payload, err := marshal(all)
 	if err != nil {
 		return "", errorf(CodeBadRequest, "Meta: %v", err)
 	}
+
 	signed := s.header + "." + base64.RawURLEncoding.EncodeToString(payload)
 	signature, err := s.sign([]byte(signed))
 	if err != nil {
@@ -142,11 +148,14 @@ func signerOf(settings SignerSettings) (algorithm string, _ signFunc, _ *Error) 
 	if (len(settings.Secret) == 0) == (len(settings.PrivateKey) == 0) {
 		return "", nil, errorf(CodeBadRequest, "Secret, PrivateKey: exactly one of them is needed")
 	}
+
 	if len(settings.Secret) >= secretBytesMin {
 		return "HS256", hmacSigner(append([]byte{}, settings.Secret...)), nil
-	} else if len(settings.Secret) > 0 {
+	}
+	if len(settings.Secret) > 0 {
 		return "", nil, errorf(CodeBadRequest, "Secret: at least %d bytes", secretBytesMin)
 	}
+
 	switch key := parsePrivateKey(settings.PrivateKey).(type) {
 	case *rsa.PrivateKey:
 		return "RS256", func(text []byte) ([]byte, error) {
@@ -195,6 +204,7 @@ func ecdsaSigner(key *ecdsa.PrivateKey, hash crypto.Hash) signFunc {
 		if err != nil {
 			return nil, err
 		}
+
 		size := key.Params().BitSize / 8
 		return append(r.FillBytes(make([]byte, size)), s.FillBytes(make([]byte, size))...), nil
 	}

@@ -75,41 +75,43 @@ func (p *PendingJoin) finish(err error) *PendingJoin {
 //
 // The error is [ErrClosed], [ErrLeft], an [*Error] for an invalid or refused topic, or that of the
 // context. After the last one the join goes on.
-func (g *Registration) Join(ctx context.Context, topic string) error {
-	defer g.awaitClose(ctx)
-	return g.StartJoin(topic).Wait(ctx)
+func (reg *Registration) Join(ctx context.Context, topic string) error {
+	defer reg.awaitClose(ctx)
+	return reg.StartJoin(topic).Wait(ctx)
 }
 
 // StartJoin is Join without the wait. Joins that begin together share a request.
-func (g *Registration) StartJoin(topic string) *PendingJoin {
-	r := g.registry
+func (reg *Registration) StartJoin(topic string) *PendingJoin {
+	r := reg.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	join := &PendingJoin{done: make(chan struct{})}
 	if failure := checkName("topic", topic, r.topicBytesMax()); failure != nil {
 		r.logRarely("join", "a join is refused: %v", failure)
 		return join.finish(failure)
 	}
-	if g.err != nil {
+	if reg.err != nil {
 		return join.finish(ErrClosed)
 	}
-	m := g.subscribe(topic)
+
+	m := reg.subscribe(topic)
 	if m.join == nil {
 		m.join = join
-		g.await(m.settleJoin)
+		reg.await(m.settleJoin)
 	}
 	r.syncChanges()
 	return m.join
 }
 
 // Leave ends a subscription at once. It ignores a topic that the socket does not have.
-func (g *Registration) Leave(topic string) {
-	g.registry.mu.Lock()
-	defer g.registry.mu.Unlock()
-	if m := g.memberships[topic]; m != nil {
+func (reg *Registration) Leave(topic string) {
+	reg.registry.mu.Lock()
+	defer reg.registry.mu.Unlock()
+	if m := reg.memberships[topic]; m != nil {
 		m.end(ErrLeft)
-		g.wake()
-		g.registry.syncChanges()
+		reg.wake()
+		reg.registry.syncChanges()
 	}
 }
 
@@ -122,35 +124,41 @@ func (r *Registry) topicBytesMax() int {
 }
 
 // subscribe returns the membership, which may exist already.
-func (g *Registration) subscribe(name string) *membership {
-	if m := g.memberships[name]; m != nil {
+func (reg *Registration) subscribe(name string) *membership {
+	if m := reg.memberships[name]; m != nil {
 		return m
 	}
-	r := g.registry
+
+	r := reg.registry
 	t := r.topics.byName[name]
 	if t == nil {
 		t = &topic{name: name, members: map[*membership]struct{}{}}
 		r.topics.byName[name] = t
 	}
-	if g.memberships == nil {
-		g.memberships = map[string]*membership{}
+
+	if reg.memberships == nil {
+		reg.memberships = map[string]*membership{}
 	}
-	m := &membership{registration: g, topic: t}
-	g.memberships[name], t.members[m] = m, struct{}{}
+	m := &membership{registration: reg, topic: t}
+	reg.memberships[name] = m
+	t.members[m] = struct{}{}
 	r.membersChanged(t)
 	return m
 }
 
 // settleJoin is the waiter of a join.
 func (m *membership) settleJoin() bool {
-	g, isConfirmed := m.registration, m.topic.state == joinConfirmed
+	reg := m.registration
+	isConfirmed := m.topic.state == joinConfirmed
 	if m.err != nil {
 		return true
 	}
-	if !(isConfirmed || g.registry.session.isOutage) || !g.beginServing() {
+	if !(isConfirmed || reg.registry.session.isOutage) || !reg.beginServing() {
 		return false
 	}
-	m.isActive, m.isEarly = true, !isConfirmed
+
+	m.isActive = true
+	m.isEarly = !isConfirmed
 	m.join.finish(nil)
 	return true
 }
@@ -159,6 +167,7 @@ func (m *membership) end(cause error) {
 	if m.err != nil {
 		return
 	}
+
 	m.err = cause
 	delete(m.registration.memberships, m.topic.name)
 	delete(m.topic.members, m)
@@ -172,6 +181,7 @@ func (r *Registry) membersChanged(t *topic) {
 	r.topics.lastVersion++
 	t.version = r.topics.lastVersion
 	r.reconcile(t)
+
 	for w := range r.topics.watchers[t.name] {
 		r.answerWatcher(w)
 	}
@@ -187,6 +197,7 @@ func (r *Registry) reconcile(t *topic) {
 		r.session.unsent.Remove(t.unsent)
 		t.unsent = nil
 	}
+
 	if len(t.members) == 0 && t.state == notJoined {
 		delete(r.topics.byName, t.name)
 	}
@@ -200,6 +211,7 @@ func (t *topic) take(r *Registry) operation {
 		r.reconcile(t)
 		return operation{Op: "leave", Topics: []string{t.name}}
 	}
+
 	t.state = joinSent
 	return operation{Op: "join", Topics: []string{t.name}, topic: t}
 }
@@ -218,6 +230,7 @@ func (t *topic) confirmJoin(missed map[*Registration]struct{}) {
 func (r *Registry) refuseJoin(t *topic, cause apiError) {
 	failure := errorf(cause.Code, "topic %q: %s", t.name, cause.Message)
 	r.logRarely("join", "a join is refused: %v", failure)
+
 	t.state = notJoined
 	r.reconcile(t)
 	for m := range t.members {
@@ -233,7 +246,8 @@ func (r *Registry) refuseJoin(t *topic, cause apiError) {
 // the clients of missed pushes.
 func (r *Registry) rejoinTopics() {
 	for _, t := range r.topics.byName {
-		t.state, t.unsent = notJoined, nil
+		t.state = notJoined
+		t.unsent = nil
 		for m := range t.members {
 			m.isEarly = false
 		}
@@ -249,8 +263,8 @@ type subscriptionNotice struct {
 
 func (n subscriptionNotice) begin() bool { return n.registration.err == nil }
 
-func (g *Registration) tellSubscriptions(topics []string, begins bool) {
-	if listener, ok := g.client.(SubscriptionListener); ok && len(topics) > 0 {
-		g.enqueue(subscriptionNotice{func() { listener.SubscriptionsChanged(topics, begins) }, g})
+func (reg *Registration) tellSubscriptions(topics []string, begins bool) {
+	if listener, ok := reg.client.(SubscriptionListener); ok && len(topics) > 0 {
+		reg.enqueue(subscriptionNotice{func() { listener.SubscriptionsChanged(topics, begins) }, reg})
 	}
 }

@@ -80,6 +80,7 @@ func (r *Registry) writeAll(d *delivery, targets []target, done func([]receipt))
 	// One open receipt stands for this function, so that the tally does not end before the loop.
 	t := &tally{receipts: make([]receipt, len(targets)), open: len(targets) + 1, done: done}
 	waitsForSockets := d.Ack != AckNone && d.RatePerS == 0
+
 	for index, one := range targets {
 		t.receipts[index].Status = statusTimeout
 		if w, known := r.writeOnce(d, one); w == nil {
@@ -90,7 +91,9 @@ func (r *Registry) writeAll(d *delivery, targets []target, done func([]receipt))
 			w.listeners = append(w.listeners, listener{t, index})
 		}
 	}
-	if t.open--; t.open == 0 {
+
+	t.open--
+	if t.open == 0 {
 		t.finish()
 	} else {
 		t.timer = r.after(d.timeout(), t.finish)
@@ -99,15 +102,15 @@ func (r *Registry) writeAll(d *delivery, targets []target, done func([]receipt))
 
 // writeOnce returns a write without a result yet, or else the receipt.
 func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
-	g := to.registration
-	if obstacle := g.refuseWrite(); obstacle != "" {
-		return nil, receipt{Status: obstacle}
+	reg := to.registration
+	if blockedStatus := reg.refuseWrite(); blockedStatus != "" {
+		return nil, receipt{Status: blockedStatus}
 	}
 	if d.DataError != "" {
 		return nil, receipt{Status: statusRefused}
 	}
 
-	key := writeKey{d.ID, g.serial}
+	key := writeKey{d.ID, reg.serial}
 	switch earlier := r.recent.byKey[key]; {
 	case earlier == nil:
 	case earlier.fingerprint != d.fingerprint:
@@ -117,11 +120,13 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 	default:
 		return earlier, receipt{}
 	}
-	w := &write{registration: g, message: to.message, bytes: to.message.size(), key: key, fingerprint: d.fingerprint}
-	if _, canAsk := g.client.(Asker); canAsk && d.Ack == AckClient {
+
+	w := &write{registration: reg, message: to.message, bytes: to.message.size(), key: key, fingerprint: d.fingerprint}
+	if _, canAsk := reg.client.(Asker); canAsk && d.Ack == AckClient {
 		w.ackDeadline = time.Now().Add(d.timeout())
 	}
-	if !g.enqueue(w) {
+
+	if !reg.enqueue(w) {
 		return nil, receipt{Status: statusSlow}
 	}
 	if d.Keyed {
@@ -130,29 +135,33 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 	return w, receipt{}
 }
 
-// refuseWrite is obstacle for a push, whose loss the client has to learn of.
-func (g *Registration) refuseWrite() status {
-	obstacle := g.obstacle()
-	if obstacle == statusFenced {
-		g.tellMissedWithLease()
+// refuseWrite is blockedStatus for a push, whose loss the client has to learn of.
+func (reg *Registration) refuseWrite() status {
+	blockedStatus := reg.blockedStatus()
+	if blockedStatus == statusFenced {
+		reg.tellMissedWithLease()
 	}
-	return obstacle
+	return blockedStatus
 }
 
 func (t *tally) note(index int, result receipt) {
 	if t.done == nil {
 		return
 	}
+
 	t.receipts[index] = result
-	if t.open--; t.open == 0 {
+	t.open--
+	if t.open == 0 {
 		t.finish()
 	}
 }
 
 func (t *tally) finish() {
 	t.timer.stop()
-	done, receipts := t.done, t.receipts
-	t.done, t.receipts = nil, nil
+	done := t.done
+	receipts := t.receipts
+	t.done = nil
+	t.receipts = nil
 	done(receipts)
 }
 
@@ -160,48 +169,52 @@ func (w *write) size() int { return w.bytes }
 
 // begin checks the lease once more, because the write may have waited in the queue.
 func (w *write) begin() bool {
-	g := w.registration
-	if obstacle := g.refuseWrite(); obstacle != "" {
-		g.registry.recent.forget(w)
-		w.settle(receipt{Status: obstacle})
+	reg := w.registration
+	if blockedStatus := reg.refuseWrite(); blockedStatus != "" {
+		reg.registry.recent.forget(w)
+		w.settle(receipt{Status: blockedStatus})
 		w.release()
 		return false
 	}
+
 	if !w.ackDeadline.IsZero() {
-		w.ackContext, w.cancelAck = context.WithDeadline(g.ctx, w.ackDeadline)
+		w.ackContext, w.cancelAck = context.WithDeadline(reg.ctx, w.ackDeadline)
 	}
 	return true
 }
 
 func (w *write) run() error {
-	g := w.registration
+	reg := w.registration
 	if w.ackDeadline.IsZero() {
-		return g.client.Push(g.ctx, *w.message)
+		return reg.client.Push(reg.ctx, *w.message)
 	}
-	return g.client.(Asker).Ask(w.ackContext, *w.message, func(reply any) {
+
+	return reg.client.(Asker).Ask(w.ackContext, *w.message, func(reply any) {
 		result := receipt{Status: statusAcked}
 		if text, err := marshal(reply); err != nil {
 			result.ReplyError = "invalid"
 		} else if reply != nil {
 			result.Reply = text
 		}
-		g.registry.mu.Lock()
-		defer g.registry.mu.Unlock()
+
+		reg.registry.mu.Lock()
+		defer reg.registry.mu.Unlock()
 		w.settle(result)
 	})
 }
 
 func (w *write) end(err error) {
-	g := w.registration
+	reg := w.registration
 	w.release()
+
 	switch {
 	case err != nil:
 		w.settle(receipt{Status: statusGone})
 	case w.ackDeadline.IsZero():
 		w.settle(receipt{Status: statusWritten})
 	default:
-		g.await(func() bool {
-			if g.err != nil {
+		reg.await(func() bool {
+			if reg.err != nil {
 				w.settle(receipt{Status: statusGone})
 			}
 			return w.ackContext.Err() != nil
@@ -210,16 +223,21 @@ func (w *write) end(err error) {
 }
 
 // release keeps a remembered write from holding its payload and its socket.
-func (w *write) release() { w.registration, w.message = nil, nil }
+func (w *write) release() {
+	w.registration = nil
+	w.message = nil
+}
 
 func (w *write) settle(result receipt) {
 	if w.receipt.Status != "" {
 		return
 	}
+
 	w.receipt = result
 	if w.cancelAck != nil {
 		w.cancelAck()
 	}
+
 	for _, l := range w.listeners {
 		l.tally.note(l.index, result)
 	}
@@ -238,11 +256,13 @@ func (r *recentWrites) remember(w *write) {
 	if r.byKey == nil {
 		r.byKey = map[writeKey]*write{}
 	}
+
 	if len(r.ring) < rememberedMax {
 		r.ring = append(r.ring, w)
 	} else {
 		r.forget(r.ring[r.oldest])
-		r.ring[r.oldest], r.oldest = w, (r.oldest+1)%rememberedMax
+		r.ring[r.oldest] = w
+		r.oldest = (r.oldest + 1) % rememberedMax
 	}
 	r.byKey[w.key] = w
 }
@@ -260,6 +280,7 @@ func fingerprintOf(message *Message) uint64 {
 	if bytes.ContainsAny(data, " \t\r\n") && json.Compact(&compact, data) == nil {
 		data = compact.Bytes()
 	}
+
 	var hash maphash.Hash
 	hash.SetSeed(fingerprintSeed)
 	// Neither an event nor JSON has a zero byte.

@@ -40,6 +40,7 @@ func (c *client) start(ctx context.Context, next command) {
 		c.answer(next)
 		return
 	}
+
 	finish := c.begin(ctx, next)
 	go func() {
 		done := frame{"type": "done", "re": next.ID}
@@ -90,6 +91,7 @@ func (c *client) beginPush(next command) func(done frame) error {
 	if next.Binary != nil {
 		push.Data = next.Binary
 	}
+
 	pending := c.registry.StartPush(next.receiver(), push)
 	return func(done frame) error {
 		// The push goes on if its client leaves.
@@ -112,7 +114,10 @@ func (c *client) call(ctx context.Context, next command, done frame) error {
 	if result.Reason == "refused" {
 		return err
 	}
-	done["outcome"], done["reply"], done["reason"] = result.Outcome, result.Reply, orNull(result.Reason)
+
+	done["outcome"] = result.Outcome
+	done["reply"] = result.Reply
+	done["reason"] = orNull(result.Reason)
 	return nil
 }
 

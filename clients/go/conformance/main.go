@@ -24,6 +24,7 @@ const reusePort = 0xf
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
+
 	if workers := number(os.Getenv("WORKERS")); workers > 1 {
 		supervise(ctx, workers)
 	} else {
@@ -37,21 +38,25 @@ func supervise(ctx context.Context, count int) {
 	for len(workers) < count {
 		worker := exec.Command("/proc/self/exe")
 		worker.Env = append(os.Environ(), "WORKERS=1")
-		worker.Stdout, worker.Stderr = os.Stdout, os.Stderr
+		worker.Stdout = os.Stdout
+		worker.Stderr = os.Stderr
 		if err := worker.Start(); err != nil {
 			log.Fatal(err)
 		}
 		workers = append(workers, worker)
 	}
+
 	ended := make(chan error)
 	for _, worker := range workers {
 		go func(worker *exec.Cmd) { ended <- worker.Wait() }(worker)
 	}
+
 	<-ctx.Done()
 	for _, worker := range workers {
 		// The suite may have killed it.
 		_ = worker.Process.Signal(syscall.SIGTERM)
 	}
+
 	for range workers {
 		<-ended
 	}
@@ -74,11 +79,13 @@ func work(ctx context.Context) {
 		log.Fatal(err)
 	}
 	s.registry = registry
+
 	listener, err := (&net.ListenConfig{Control: sharePort}).Listen(ctx, "tcp", os.Getenv("LISTEN"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	go func() { log.Fatal(http.Serve(listener, s)) }()
+
 	<-ctx.Done()
 	if err := registry.Close(context.Background()); err != nil {
 		log.Print(err)

@@ -41,7 +41,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer socket.Close()
-	c, query := &client{registry: s.registry, socket: socket}, r.URL.Query()
+
+	c := &client{registry: s.registry, socket: socket}
+	query := r.URL.Query()
 	c.registration, err = s.registry.Register(query.Get("user"), c, switchboard.RegisterOptions{
 		Policy: switchboard.Policy(query.Get("policy")),
 		Device: query.Get("device"),
@@ -53,6 +55,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer c.registration.Unregister()
 	defer s.track(c)()
+
 	go c.greet(r.Context())
 	for {
 		var next command
@@ -97,7 +100,8 @@ func (s *server) tellAll(message switchboard.Message) {
 
 func (c *client) greet(ctx context.Context) {
 	if c.registration.MayServe(ctx) {
-		connection, session := orNull(c.registration.Connection()), orNull(c.registry.Session())
+		connection := orNull(c.registration.Connection())
+		session := orNull(c.registry.Session())
 		if connection == nil {
 			session = nil
 		}
@@ -107,9 +111,11 @@ func (c *client) greet(ctx context.Context) {
 
 func (c *client) Push(_ context.Context, message switchboard.Message) error {
 	if message.Binary == nil {
-		event, topic := orNull(message.Event), orNull(message.Topic)
+		event := orNull(message.Event)
+		topic := orNull(message.Topic)
 		return c.write(frame{"type": "push", "event": event, "topic": topic, "from": message.From, "data": message.Data})
 	}
+
 	c.writing.Lock()
 	defer c.writing.Unlock()
 	return c.socket.WriteMessage(websocket.BinaryMessage, message.Binary)
@@ -118,7 +124,8 @@ func (c *client) Push(_ context.Context, message switchboard.Message) error {
 func (c *client) Call(ctx context.Context, call *switchboard.IncomingCall) error {
 	err := c.write(frame{"type": "call", "id": call.ID, "event": call.Event, "data": call.Data})
 	go func() {
-		if <-ctx.Done(); call.Interruption() != "" {
+		<-ctx.Done()
+		if call.Interruption() != "" {
 			c.tell(frame{"type": "cancel", "id": call.ID})
 		}
 	}()

@@ -8,11 +8,11 @@ import (
 	"runtime/debug"
 )
 
-// Maximum content of an outbox. It equals the credit of a carrier, so the backlog that a paused
-// process reads at once fits.
+// Maximum content of a callbackQueue. It equals the credit of a carrier, so the backlog that a
+// paused process reads at once fits.
 const (
-	outboxJobsMax  = 16384
-	outboxBytesMax = 32 << 20
+	callbackJobsMax  = 16384
+	callbackBytesMax = 32 << 20
 )
 
 var errPanicked = errors.New("the application has panicked")
@@ -34,46 +34,50 @@ func (notice) begin() bool  { return true }
 func (n notice) run() error { n(); return nil }
 func (notice) end(error)    {}
 
-// outbox runs jobs in order. It has a goroutine only while it has jobs.
-type outbox struct {
+// callbackQueue runs jobs in order. It has a goroutine only while it has jobs.
+type callbackQueue struct {
 	jobs    []job
 	bytes   int
 	running bool
 }
 
-// enqueue returns false if the outbox is full.
-func (r *Registry) enqueue(o *outbox, j job) bool {
-	if len(o.jobs) >= outboxJobsMax || (len(o.jobs) > 0 && o.bytes+j.size() > outboxBytesMax) {
+// enqueue returns false if the queue is full.
+func (r *Registry) enqueue(q *callbackQueue, j job) bool {
+	if len(q.jobs) >= callbackJobsMax || (len(q.jobs) > 0 && q.bytes+j.size() > callbackBytesMax) {
 		return false
 	}
-	o.jobs = append(o.jobs, j)
-	o.bytes += j.size()
-	if !o.running {
-		o.running = true
-		go r.work(o)
+
+	q.jobs = append(q.jobs, j)
+	q.bytes += j.size()
+	if !q.running {
+		q.running = true
+		go r.work(q)
 	}
 	return true
 }
 
-func (r *Registry) work(o *outbox) {
+func (r *Registry) work(q *callbackQueue) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for len(o.jobs) > 0 {
-		if next := o.pop(); next.begin() {
+
+	for len(q.jobs) > 0 {
+		if next := q.pop(); next.begin() {
 			r.mu.Unlock()
 			err := r.guard(next)
 			r.mu.Lock()
 			next.end(err)
 		}
 	}
-	o.jobs, o.running = nil, false
+
+	q.jobs = nil
+	q.running = false
 }
 
-func (o *outbox) pop() job {
-	next := o.jobs[0]
-	o.jobs[0] = nil
-	o.jobs = o.jobs[1:]
-	o.bytes -= next.size()
+func (q *callbackQueue) pop() job {
+	next := q.jobs[0]
+	q.jobs[0] = nil
+	q.jobs = q.jobs[1:]
+	q.bytes -= next.size()
 	return next
 }
 
