@@ -58,6 +58,7 @@ final class Peer implements Client.WithCalls {
             wire.close(CODE_INVALID, "refused");
             return;
         }
+
         peers.add(this);
         try {
             registry.mayServe(registration).thenAccept(this::welcome);
@@ -68,6 +69,7 @@ final class Peer implements Client.WithCalls {
             peers.remove(this);
             registry.unregister(registration);
         }
+
         wire.close(CODE_NORMAL, "");
     }
 
@@ -94,6 +96,7 @@ final class Peer implements Client.WithCalls {
             answer(command);
             return;
         }
+
         ObjectNode done = frame("done").set("re", command.get("id"));
         CompletableFuture<?> result;
         try {
@@ -132,6 +135,7 @@ final class Peer implements Client.WithCalls {
         } else if (command.has("session")) {
             return Receiver.session(command.get("session").asText());
         }
+
         List<String> topics = new ArrayList<>();
         command.path("topics").forEach(topic -> topics.add(topic.asText()));
         return command.has("topics") ? Receiver.topics(topics) : Receiver.all();
@@ -222,6 +226,7 @@ final class Peer implements Client.WithCalls {
     public CompletableFuture<?> answerCall(IncomingCall call) {
         CompletableFuture<JsonNode> answer = new CompletableFuture<>();
         calls.put(call.id(), answer);
+
         write(frame("call").put("id", call.id()).put("event", call.event())
                 .putRawValue("data", new RawValue(call.json())));
         call.aborted().thenRun(() -> {

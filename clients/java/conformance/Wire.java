@@ -50,10 +50,12 @@ final class Wire {
         if (!key.find()) {
             throw new IOException("not an upgrade");
         }
+
         byte[] hash = MessageDigest.getInstance("SHA-1").digest((key.group(1) + GUID).getBytes(StandardCharsets.UTF_8));
         String response = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
                 + "Sec-WebSocket-Accept: " + Base64.getEncoder().encodeToString(hash) + "\r\n\r\n";
         socket.getOutputStream().write(response.getBytes(StandardCharsets.UTF_8));
+
         Map<String, String> parameters = new HashMap<>();
         for (String pair : head.toString().split(" ", 3)[1].split("[?&]")) {
             String[] parts = pair.split("=", 2);
@@ -90,6 +92,7 @@ final class Wire {
         if (length < 0 || length > bytesMax) {
             throw new IOException("a message is too large");
         }
+
         byte[] mask = new byte[4];
         byte[] payload = new byte[(int) length];
         input.readFully(mask);
@@ -106,6 +109,7 @@ final class Wire {
             return false;
         }
         isClosing = opcode == CLOSE;
+
         ByteBuffer frame = ByteBuffer.allocate(10 + payload.length).put((byte) (0x80 | opcode));
         if (payload.length < 126) {
             frame.put((byte) payload.length);
@@ -114,6 +118,7 @@ final class Wire {
         } else {
             frame.put((byte) 127).putLong(payload.length);
         }
+
         socket.getOutputStream().write(frame.put(payload).array(), 0, frame.position());
         return true;
     }

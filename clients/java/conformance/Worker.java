@@ -39,6 +39,7 @@ public final class Worker {
     private void listen(URI address) throws IOException {
         Runtime.getRuntime().addShutdownHook(new Thread(registry::close));
         registry.ready();
+
         try (ServerSocket listener = new ServerSocket()) {
             listener.setOption(StandardSocketOptions.SO_REUSEPORT, true);
             listener.bind(new InetSocketAddress(address.getHost(), address.getPort()), BACKLOG);

@@ -52,6 +52,7 @@ abstract class Attempts<T> {
         if (cluster.isClosed()) {
             return CompletableFuture.failedFuture(new IllegalStateException("the client is closed"));
         }
+
         result.whenComplete((value, error) -> abandon());
         step(this::beginRound);
         return result;
@@ -84,13 +85,19 @@ abstract class Attempts<T> {
                 step(this::proceed);
             }
         })));
+
         if (result.isDone()) {
             abandon();
         }
     }
 
     private void proceed() {
-        long pause = turn.hasNext() ? 0 : Math.max(backoff(PAUSE_MS_FIRST, round++), pauseMs());
+        long pause = 0;
+        if (!turn.hasNext()) {
+            pause = Math.max(backoff(PAUSE_MS_FIRST, round), pauseMs());
+            round++;
+        }
+
         if (cluster.isClosed() || pause >= leftMs()) {
             result.complete(exhausted());
         } else if (turn.hasNext()) {

@@ -29,6 +29,7 @@ public final class Call {
         if (data instanceof byte[] || data instanceof ByteBuffer) {
             throw new IllegalArgumentException("data: a call has JSON, not bytes");
         }
+
         ObjectNode fields = Json.object().put("event", Objects.requireNonNull(event, "event"));
         return new Call(Json.with(fields, "data", data), 0, TIMEOUT_MS, 0);
     }

@@ -24,9 +24,9 @@ final class CallAttempts extends Attempts<CallResult> {
     private static final String NO_ROUTE = "there is no route";
 
     /** Further attempts that can mend a failure: none, one at each other process, or rounds. */
-    private enum Remedy { NONE, ELSEWHERE, LATER }
+    private enum RetryScope { NONE, ELSEWHERE, LATER }
 
-    private record Refusal(String reason, SwitchboardException error, Remedy remedy) { }
+    private record Refusal(String reason, SwitchboardException error, RetryScope retry) { }
 
     private final String path;
     private final Call call;
@@ -65,13 +65,14 @@ final class CallAttempts extends Attempts<CallResult> {
             String why = "a response that is not from Switchboard";
             return new CallResult.Unknown("no_response", new SwitchboardException(SwitchboardException.UNKNOWN, why));
         }
+
         CallResult.Answerer answerer = new CallResult.Answerer(Json.text(answer, "id"), Json.text(answer, "connection"),
                 Json.text(answer, "gateway"), answer.path("granted").asLong());
         JsonNode error = answer.path("error");
         if (error.isObject()) {
-            return new CallResult.Failure(
-                    new HandlerException(error.path("code").asText(), Json.text(error, "message"), error.get("data")),
-                            answerer);
+            HandlerException failure =
+                    new HandlerException(error.path("code").asText(), Json.text(error, "message"), error.get("data"));
+            return new CallResult.Failure(failure, answerer);
         }
         return new CallResult.Reply(answer.has("reply") ? answer.get("reply") : Json.object().nullNode(), answerer);
     }
@@ -86,7 +87,7 @@ final class CallAttempts extends Attempts<CallResult> {
             }
             result.complete(
                     new CallResult.Unknown(reason, error.reworded(SwitchboardException.UNKNOWN, error.getMessage())));
-        } else if (refusal.remedy == Remedy.NONE) {
+        } else if (refusal.retry == RetryScope.NONE) {
             result.complete(new CallResult.NotSent(refusal.reason, error));
         } else {
             cluster.avoid(endpoint);
@@ -100,33 +101,34 @@ final class CallAttempts extends Attempts<CallResult> {
         String applied = error.body().path("error").path("applied").asText();
         String reason = Json.text(error.body(), "reason");
         String fallback = error.status() == 429 ? "rate_limited" : "unavailable";
+
         if (error.status() == 0) {
-            return isUnavailable ? new Refusal(fallback, error, Remedy.LATER) : null;
+            return isUnavailable ? new Refusal(fallback, error, RetryScope.LATER) : null;
         } else if (applied.equals("unknown")) {
             return null;
         } else if (error.code().equals("offline")) {
-            return new Refusal("offline", error, Remedy.NONE);
+            return new Refusal("offline", error, RetryScope.NONE);
         } else if (applied.equals("no") && (reason != null || isUnavailable)) {
             return reason == null
-                    ? new Refusal(fallback, error, Remedy.LATER)
-                    : new Refusal(reason, error, remedyOf(error));
+                    ? new Refusal(fallback, error, RetryScope.LATER)
+                    : new Refusal(reason, error, retryScopeOf(error));
         } else if (error.status() == 429) {
-            return new Refusal(fallback, error, Remedy.NONE);
+            return new Refusal(fallback, error, RetryScope.NONE);
         } else if (error.code().equals("not_found") && error.getMessage().startsWith(NO_ROUTE)) {
-            return new Refusal("no_calls", error, Remedy.ELSEWHERE);
+            return new Refusal("no_calls", error, RetryScope.ELSEWHERE);
         } else if (REFUSALS.contains(error.status())) {
             throw error;
         }
         return null;
     }
 
-    private static Remedy remedyOf(SwitchboardException error) {
+    private static RetryScope retryScopeOf(SwitchboardException error) {
         return switch (error.body().path("reason").asText()) {
-            case "unreachable" -> Remedy.ELSEWHERE;
+            case "unreachable" -> RetryScope.ELSEWHERE;
             // The limit of a connection is the same for every process.
-            case "too_many_calls" -> error.body().hasNonNull("connection") ? Remedy.NONE : Remedy.LATER;
-            case "stopping", "no_majority" -> Remedy.LATER;
-            default -> Remedy.NONE;
+            case "too_many_calls" -> error.body().hasNonNull("connection") ? RetryScope.NONE : RetryScope.LATER;
+            case "stopping", "no_majority" -> RetryScope.LATER;
+            default -> RetryScope.NONE;
         };
     }
 
@@ -135,7 +137,7 @@ final class CallAttempts extends Attempts<CallResult> {
         Collection<Refusal> all = refusals.values();
         // The wait for an unreachable gateway is that of `waitFor`, which is over.
         if (all.stream().anyMatch(one -> one.reason.equals("unreachable"))
-                || all.stream().noneMatch(one -> one.remedy == Remedy.LATER)) {
+                || all.stream().noneMatch(one -> one.retry == RetryScope.LATER)) {
             return Long.MAX_VALUE;
         }
         return all.stream().mapToLong(one -> one.error.retryAfter().toMillis()).max().orElse(0);
@@ -147,6 +149,7 @@ final class CallAttempts extends Attempts<CallResult> {
         Refusal chosen = refusals.values().stream()
                 .reduce((earlier, later) -> later.error.status() == 0 && earlier.error.status() != 0 ? earlier : later)
                 .orElseThrow();
+
         String hint = chosen.reason.equals("no_calls") ? "; the server knows no calls, so upgrade it" : "";
         return new CallResult.NotSent(chosen.reason, chosen.error.reworded(chosen.error.code(), messages() + hint));
     }

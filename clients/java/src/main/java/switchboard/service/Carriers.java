@@ -12,7 +12,7 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Collectors;
 
 /** Streams of a session: the current one, the search for the next one, and those that retire. */
-final class Carriers implements Stream.Listener {
+final class Carriers implements SessionStream.Listener {
     /** Times for the WebSocket and for the {@code attach} in the first round. */
     private static final long OPEN_MS = 1000;
     private static final long ATTACH_MS = 2000;
@@ -29,7 +29,7 @@ final class Carriers implements Stream.Listener {
 
     /** Session that the streams carry. */
     interface Owner {
-        ObjectNode attachment(Stream stream);
+        ObjectNode attachment(SessionStream stream);
 
         /** Whether the directory may still have the session. */
         boolean mayLive();
@@ -37,9 +37,9 @@ final class Carriers implements Stream.Listener {
         /** A stream has become the current one. {@code sentAt} is the time of its request. */
         void attached(JsonNode response, long sentAt);
 
-        CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax);
+        CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax);
 
-        void closed(Stream stream, int code, String reason);
+        void closed(SessionStream stream, int code, String reason);
     }
 
     private record Failure(int code, String reason) { }
@@ -50,14 +50,14 @@ final class Carriers implements Stream.Listener {
     private final long leaseMs;
     private final Owner owner;
     private final Reactor.Timer pause;
-    private final Reactor.Timer patience;
+    private final Reactor.Timer attemptTimer;
     /** Streams in the order of their opening. */
-    private final Set<Stream> open = new LinkedHashSet<>();
+    private final Set<SessionStream> open = new LinkedHashSet<>();
     /** Failed attempts since the last attachment. */
     private final Map<Endpoint, Failure> failures = new LinkedHashMap<>();
 
-    private Stream current;
-    private Stream candidate;
+    private SessionStream current;
+    private SessionStream candidate;
     private boolean isAttaching;
     private boolean isWanted;
     private boolean isClosed;
@@ -73,12 +73,12 @@ final class Carriers implements Stream.Listener {
         this.leaseMs = leaseMs;
         this.owner = owner;
         this.pause = reactor.timer();
-        this.patience = reactor.timer();
+        this.attemptTimer = reactor.timer();
         this.next = ThreadLocalRandom.current().nextInt(cluster.endpoints.size());
     }
 
     /** Stream for requests, or null. */
-    Stream current() {
+    SessionStream current() {
         return current == null || current.isFenced ? null : current;
     }
 
@@ -88,11 +88,13 @@ final class Carriers implements Stream.Listener {
         if (isClosed || candidate != null || pause.isRunning()) {
             return;
         }
+
         int size = cluster.endpoints.size();
         if (attempts == 0 || attempts % size != 0) {
             attempt();
             return;
         }
+
         boolean isKeyRefused =
                 failures.size() == size && failures.values().stream().allMatch(one -> KEY_REFUSALS.contains(one.code));
         int rounds = owner.mayLive() ? Math.min(attempts / size, EAGER_ROUNDS) : attempts / size;
@@ -109,10 +111,12 @@ final class Carriers implements Stream.Listener {
         if (current.isMoving) {
             return false;
         }
+
         isWanted = false;
         attempts = 0;
         failures.clear();
         pause.stop();
+
         if (candidate != null && !isAttaching) {
             candidate.close(0, "not needed");
         }
@@ -136,31 +140,34 @@ final class Carriers implements Stream.Listener {
 
     private void attempt() {
         List<Endpoint> endpoints = cluster.endpoints;
-        if (attempts++ == 0 && current != null && endpoints.get(next) == current.endpoint) {
+        if (attempts == 0 && current != null && endpoints.get(next) == current.endpoint) {
             next = (next + 1) % endpoints.size();
         }
-        Stream stream = new Stream(reactor, log, endpoints.get(next), this);
+        attempts++;
+
+        SessionStream stream = new SessionStream(reactor, log, endpoints.get(next), this);
         next = (next + 1) % endpoints.size();
         candidate = stream;
         isAttaching = false;
         open.add(stream);
-        long withinMs = stretched(OPEN_MS);
+
+        long withinMs = attemptTimeoutMs(OPEN_MS);
         try {
             stream.open(cluster.http, withinMs);
         } finally {
             // The time starts here, because the first opening loads many classes.
-            patience.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
+            attemptTimer.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
         }
     }
 
     /** Time that doubles with each round. Otherwise a slow cluster would finish no attempt. */
-    private long stretched(long ms) {
+    private long attemptTimeoutMs(long ms) {
         int round = Math.max(0, attempts - 1) / cluster.endpoints.size();
         return Math.min(ms << Math.min(round, Integer.SIZE), leaseMs);
     }
 
     @Override
-    public void greeted(Stream stream) {
+    public void helloReceived(SessionStream stream) {
         isAttaching = true;
         long sentAt = Threads.now();
         stream.request("attach", owner.attachment(stream), (status, body) -> {
@@ -168,22 +175,24 @@ final class Carriers implements Stream.Listener {
                 adopt(stream);
                 owner.attached(body, sentAt);
             } else {
-                stream.close(status, Stream.describe(status, body));
+                stream.close(status, SessionStream.describe(status, body));
             }
         });
-        long withinMs = stretched(ATTACH_MS);
-        patience.expect(withinMs, () -> stream.close(0, "no response to the attach within " + withinMs + " ms"));
+
+        long withinMs = attemptTimeoutMs(ATTACH_MS);
+        attemptTimer.expect(withinMs, () -> stream.close(0, "no response to the attach within " + withinMs + " ms"));
     }
 
-    private void adopt(Stream stream) {
-        Stream old = current;
-        patience.stop();
+    private void adopt(SessionStream stream) {
+        SessionStream old = current;
+        attemptTimer.stop();
         failures.clear();
         current = stream;
         candidate = null;
         isWanted = false;
+
         if (old != null && old.isSilent()) {
-            unfit(old);
+            needsReplacement(old);
         }
         if (stream.isMoving) {
             seek();
@@ -191,12 +200,12 @@ final class Carriers implements Stream.Listener {
     }
 
     @Override
-    public CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax) {
-        return owner.asked(type, body, payload, bytesMax);
+    public CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax) {
+        return owner.handleRequest(type, body, payload, bytesMax);
     }
 
     @Override
-    public void unfit(Stream stream) {
+    public void needsReplacement(SessionStream stream) {
         if (stream == current) {
             seek();
         } else if (stream.isSilent()) {
@@ -205,25 +214,26 @@ final class Carriers implements Stream.Listener {
     }
 
     @Override
-    public void cutOver(Stream stream) {
-        for (Stream earlier : open.stream().takeWhile(one -> one != stream).toList()) {
+    public void cutOver(SessionStream stream) {
+        for (SessionStream earlier : open.stream().takeWhile(one -> one != stream).toList()) {
             earlier.close(0, "a later stream has taken over");
         }
     }
 
     @Override
-    public void closed(Stream stream, int code, String reason) {
+    public void closed(SessionStream stream, int code, String reason) {
         open.remove(stream);
         if (stream == current) {
             current = null;
             isWanted = true;
         } else if (stream == candidate) {
             candidate = null;
-            patience.stop();
+            attemptTimer.stop();
             if (isWanted) {
                 failed(stream.endpoint, new Failure(code, reason));
             }
         }
+
         owner.closed(stream, code, reason);
         if (isWanted) {
             seek();
@@ -238,7 +248,8 @@ final class Carriers implements Stream.Listener {
                     .collect(Collectors.joining("; "));
             int lasting =
                     failures.values().stream().mapToInt(Failure::code).filter(code -> code / 100 == 4).min().orElse(0);
-            log.trouble("attach " + lasting, "no gateway takes the session, and the registry keeps trying: " + causes);
+            log.lastingFault("attach " + lasting,
+                    "no gateway takes the session, and the registry keeps trying: " + causes);
         }
     }
 }

@@ -106,7 +106,10 @@ final class Changes {
     void settle(JsonNode results) {
         List<Change> done = List.copyOf(batch());
         batch().clear();
-        seq += done.isEmpty() ? 0 : 1;
+        if (!done.isEmpty()) {
+            seq++;
+        }
+
         for (int index = 0; index < done.size(); index++) {
             done.get(index).onResult.accept(results.path(index));
         }
@@ -118,7 +121,7 @@ final class Changes {
      *
      * @return false if the request had no operations
      */
-    boolean narrow(JsonNode refusal) {
+    boolean splitBatch(JsonNode refusal) {
         int size = batch().size();
         if (size == 1) {
             taken.remove(0).onResult.accept(refusal);

@@ -40,10 +40,14 @@ final class Cluster {
         deadlineMs = settings.deadlineMs;
         pushDeadlineMs = settings.pushDeadlineMs;
         attemptMs = settings.attemptMs;
-        HttpClient.Builder builder =
-                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
-                        .connectTimeout(Duration.ofMillis(attemptMs));
-        http = (settings.sslContext == null ? builder : builder.sslContext(settings.sslContext)).build();
+
+        HttpClient.Builder builder = HttpClient.newBuilder()
+                .version(HttpClient.Version.HTTP_1_1)
+                .connectTimeout(Duration.ofMillis(attemptMs));
+        if (settings.sslContext != null) {
+            builder.sslContext(settings.sslContext);
+        }
+        http = builder.build();
     }
 
     /** All endpoints, from the preferred one on. */
@@ -80,12 +84,14 @@ final class Cluster {
                     request.changes && mayHaveLeft ? SwitchboardException.UNKNOWN : SwitchboardException.UNAVAILABLE;
             result.completeExceptionally(new SwitchboardException(code, why));
         };
+
         open.add(fail);
         result.whenComplete((answer, error) -> open.remove(fail));
         if (isClosed) {
             fail.accept("the client was closed");
             return result;
         }
+
         CompletableFuture<HttpResponse<String>> exchange =
                 http.sendAsync(build(endpoint, request, body), HttpResponse.BodyHandlers.ofString());
         // The timeout of a request would not cover the body of its response.
@@ -100,6 +106,7 @@ final class Cluster {
             }
             return null;
         });
+
         result.whenComplete((answer, error) -> {
             timer.cancel(false);
             if (!exchange.isDone()) {
@@ -115,6 +122,7 @@ final class Cluster {
         if (request.idempotencyKey != null) {
             builder.header("Idempotency-Key", request.idempotencyKey);
         }
+
         if (body != null) {
             builder.header("Content-Type", "application/json").method(request.method, body);
         } else if (request.method.equals("DELETE")) {
@@ -133,6 +141,7 @@ final class Cluster {
             result.complete(answer);
             return;
         }
+
         Duration retryAfter = response.headers().firstValue("Retry-After").filter(text -> text.matches("\\d{1,6}"))
                 .map(text -> Duration.ofSeconds(Long.parseLong(text))).orElse(Duration.ZERO);
         JsonNode body = SwitchboardException.bodyOf(status, response.body());
@@ -151,6 +160,7 @@ final class Cluster {
                 return "the host name is unknown";
             }
         }
+
         if (error.getMessage() != null) {
             return error.getMessage();
         }

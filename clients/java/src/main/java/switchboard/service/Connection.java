@@ -16,7 +16,7 @@ public record Connection(String id, String user, String gateway, long epoch, lon
     static Connection of(JsonNode body, String user) {
         return new Connection(Json.text(body, "id"), user, Json.text(body, "gateway"), body.path("epoch").asLong(),
                 body.path("granted").asLong(), Json.text(body, "device"),
-                        Instant.parse(body.path("connected_at").asText()),
+                Instant.parse(body.path("connected_at").asText()),
                 Json.text(body, "remote"), body.path("meta"), body.path("meta_version").asLong());
     }
 }

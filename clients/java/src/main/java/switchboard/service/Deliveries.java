@@ -48,9 +48,9 @@ final class Deliveries {
     CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, int bytesMax) {
         Message message = messageOf(body, payload);
         return switch (body.path("kind").asText()) {
-            case "connections" -> push(body, message, Writes.Terms.of(body, message), bytesMax);
-            case "topic", "topics", "all" -> broadcast(body, message, Writes.Terms.of(body, message));
-            case "session" -> toProcess(body, message, Writes.Terms.of(body, message));
+            case "connections" -> push(body, message, Writes.Context.of(body, message), bytesMax);
+            case "topic", "topics", "all" -> broadcast(body, message, Writes.Context.of(body, message));
+            case "session" -> toProcess(body, message, Writes.Context.of(body, message));
             case "release" -> {
                 sockets.release(body);
                 yield noResult();
@@ -70,29 +70,33 @@ final class Deliveries {
     private static Message messageOf(JsonNode body, byte[] payload) {
         byte[] bytes =
                 body.hasNonNull("data_b64") ? Base64.getDecoder().decode(body.get("data_b64").asText()) : payload;
+
         JsonNode from = body.path("from");
         Message.Publisher publisher =
                 from.isObject() ? new Message.Publisher(Json.text(from, "user"), Json.text(from, "connection")) : null;
-        return new Message(Json.text(body, "event"), null, publisher, bytes == null
-                ? body.path("data").asText("null")
-                : null, bytes);
+
+        String json = bytes == null ? body.path("data").asText("null") : null;
+        return new Message(Json.text(body, "event"), null, publisher, json, bytes);
     }
 
     private void tellMissed(JsonNode notice) {
         Set<Registration> behind = new HashSet<>(notice.path("all").asBoolean() ? sockets.all() : List.of());
         notice.path("connections").forEach(id -> behind.add(sockets.find(id.asText())));
         notice.path("topics").forEach(topic -> behind.addAll(topics.members(topic.asText()).values()));
+
         behind.stream().filter(Objects::nonNull).forEach(sockets::tellMissed);
     }
 
-    private CompletableFuture<ObjectNode> push(JsonNode body, Message message, Writes.Terms terms, int bytesMax) {
+    private CompletableFuture<ObjectNode> push(JsonNode body, Message message, Writes.Context context, int bytesMax) {
         List<String> ids = Json.texts(body.path("connections"));
         List<CompletableFuture<Receipt>> started =
-                ids.stream().map(id -> writes.write(sockets.find(id), message, terms)).toList();
-        return collect(body, terms, started).thenApply(receipts -> {
+                ids.stream().map(id -> writes.write(sockets.find(id), message, context)).toList();
+
+        return collect(body, context, started).thenApply(receipts -> {
             ObjectNode answer = Json.object();
             ArrayNode results = answer.putArray("results");
             long room = bytesMax - (long) RESULT_BYTES * ids.size();
+
             for (int index = 0; index < ids.size(); index++) {
                 Receipt receipt = receipts.get(index);
                 ObjectNode result =
@@ -108,18 +112,20 @@ final class Deliveries {
         });
     }
 
-    private CompletableFuture<ObjectNode> broadcast(JsonNode body, Message message, Writes.Terms terms) {
+    private CompletableFuture<ObjectNode> broadcast(JsonNode body, Message message, Writes.Context context) {
         Map<Registration, Message> receivers = receivers(body, message);
         Set<String> devices = new HashSet<>(Json.texts(body.path("devices")));
         if (!devices.isEmpty()) {
             receivers.keySet().removeIf(socket -> !devices.contains(socket.device()));
         }
+
         int meant = receivers.size();
         body.path("except").forEach(id -> receivers.remove(sockets.find(id.asText())));
+
         List<CompletableFuture<Receipt>> started = new ArrayList<>();
-        receivers.forEach((socket, copy) -> started.add(writes.write(socket, copy, terms)));
+        receivers.forEach((socket, copy) -> started.add(writes.write(socket, copy, context)));
         int excepted = meant - started.size();
-        return collect(body, terms, started).thenApply(receipts -> tally(receipts).put("excepted", excepted));
+        return collect(body, context, started).thenApply(receipts -> tally(receipts).put("excepted", excepted));
     }
 
     /** Each receiver once, with the message under the first topic that it has. */
@@ -128,17 +134,18 @@ final class Deliveries {
         if (body.path("all").asBoolean()) {
             sockets.all().forEach(socket -> receivers.put(socket, message));
         }
-        for (String topic : body.hasNonNull("topic")
-                ? List.of(body.get("topic").asText())
-                : Json.texts(body.path("topics"))) {
+
+        List<String> names =
+                body.hasNonNull("topic") ? List.of(body.get("topic").asText()) : Json.texts(body.path("topics"));
+        for (String topic : names) {
             Message copy = message.under(topic);
             topics.members(topic).values().forEach(socket -> receivers.putIfAbsent(socket, copy));
         }
         return receivers;
     }
 
-    private CompletableFuture<ObjectNode> toProcess(JsonNode body, Message message, Writes.Terms terms) {
-        CompletableFuture<Receipt> started = writes.once(PROCESS, terms, () -> {
+    private CompletableFuture<ObjectNode> toProcess(JsonNode body, Message message, Writes.Context context) {
+        CompletableFuture<Receipt> started = writes.once(PROCESS, context, () -> {
             CompletableFuture<Receipt> receipt = new CompletableFuture<>();
             Runnable pass = () -> {
                 try {
@@ -148,12 +155,14 @@ final class Deliveries {
                     receipt.complete(Receipt.GONE);
                 }
             };
+
             if (onMessage == null || !messages.offer(pass, message.size())) {
                 receipt.complete(Receipt.SLOW);
             }
             return receipt;
         });
-        return collect(body, terms, List.of(started)).thenApply(Deliveries::tally);
+
+        return collect(body, context, List.of(started)).thenApply(Deliveries::tally);
     }
 
     private static ObjectNode tally(List<Receipt> receipts) {
@@ -163,17 +172,19 @@ final class Deliveries {
     }
 
     /** Receipts when all writes have ended, or when the time of the push is over. */
-    private CompletableFuture<List<Receipt>> collect(JsonNode body, Writes.Terms terms,
+    private CompletableFuture<List<Receipt>> collect(JsonNode body, Writes.Context context,
             List<CompletableFuture<Receipt>> started) {
         if (body.path("ack").asText().equals("none") || body.hasNonNull("rate_per_s")) {
             return CompletableFuture.completedFuture(receipts(started, Receipt.WRITTEN));
         }
+
         CompletableFuture<List<Receipt>> result = new CompletableFuture<>();
         Reactor.Timer timer = reactor.timer();
         timer.start(body.path("timeout_ms").asLong(TIMEOUT_MS), () -> {
             result.complete(receipts(started, Receipt.TIMEOUT));
-            terms.expiry().complete(null);
+            context.expiry().complete(null);
         });
+
         CompletableFuture.allOf(started.toArray(CompletableFuture<?>[]::new)).thenRunAsync(() -> {
             timer.stop();
             result.complete(receipts(started, Receipt.TIMEOUT));

@@ -11,17 +11,21 @@ import java.util.Map;
 record Endpoint(String url, Map<String, String> headers) {
     static Endpoint of(String address, String key, String app) {
         URI uri = parse(address);
+
         Map<String, String> headers = new HashMap<>();
         if (uri.getUserInfo() != null) {
             byte[] credentials = uri.getUserInfo().getBytes(StandardCharsets.UTF_8);
             headers.put("Authorization", "Basic " + Base64.getEncoder().encodeToString(credentials));
         }
-        if (key != null && headers.putIfAbsent("Authorization", "Bearer " + key) != null) {
+        if (key != null && headers.containsKey("Authorization")) {
             headers.put("X-API-Key", key);
+        } else if (key != null) {
+            headers.put("Authorization", "Bearer " + key);
         }
         if (app != null) {
             headers.put("Switchboard-App", app);
         }
+
         String origin = uri.getScheme().toLowerCase(Locale.ROOT) + "://" + uri.getHost()
                 + (uri.getPort() < 0 ? "" : ":" + uri.getPort());
         return new Endpoint(origin + uri.getRawPath().replaceAll("/+$", ""), Map.copyOf(headers));

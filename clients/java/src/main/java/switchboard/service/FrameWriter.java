@@ -52,6 +52,7 @@ final class FrameWriter {
     private void add(Queue<Frame> queue, Frame frame) {
         queue.add(frame);
         bytes += frame.size();
+
         if (bytes > BYTES_MAX) {
             reactor.execute(() -> onFailure.accept("the carrier does not read"));
         } else if (!isWriting) {
@@ -64,13 +65,20 @@ final class FrameWriter {
     private void write() {
         Frame frame = urgent.isEmpty() ? pushes.poll() : urgent.poll();
         isWriting = frame != null;
-        if (isWriting) {
-            bytes -= frame.size();
-            CompletableFuture<WebSocket> written = frame.payload == null
-                    ? socket.sendText(frame.json, true)
-                    : socket.sendBinary(Frames.binary(frame.json, frame.payload), true);
-            written.whenComplete((same, error) ->
-                    reactor.execute(error == null ? this::write : () -> onFailure.accept(Cluster.describe(error))));
+        if (frame == null) {
+            return;
         }
+
+        bytes -= frame.size();
+        CompletableFuture<WebSocket> written = frame.payload == null
+                ? socket.sendText(frame.json, true)
+                : socket.sendBinary(Frames.binary(frame.json, frame.payload), true);
+        written.whenComplete((same, error) -> {
+            if (error == null) {
+                reactor.execute(this::write);
+            } else {
+                reactor.execute(() -> onFailure.accept(Cluster.describe(error)));
+            }
+        });
     }
 }

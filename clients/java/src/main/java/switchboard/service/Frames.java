@@ -55,6 +55,7 @@ final class Frames implements WebSocket.Listener {
     public CompletionStage<?> onText(WebSocket socket, CharSequence part, boolean isLast) {
         heard(text.length() + part.length());
         text.append(part);
+
         if (isLast) {
             String json = text.toString();
             text = new StringBuilder();
@@ -69,6 +70,7 @@ final class Frames implements WebSocket.Listener {
         byte[] bytes = new byte[part.remaining()];
         part.get(bytes);
         binary.writeBytes(bytes);
+
         if (isLast) {
             byte[] whole = binary.toByteArray();
             binary = new ByteArrayOutputStream();

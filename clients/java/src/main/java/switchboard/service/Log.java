@@ -14,22 +14,22 @@ final class Log {
     private static final long QUIET_MS = 10_000;
 
     private final SerialQueue lines = new SerialQueue(Throwable::printStackTrace);
-    private final Set<String> troubles = new HashSet<>();
+    private final Set<String> reported = new HashSet<>();
     private final Map<String, Long> quietUntil = new HashMap<>();
 
     /** Reports a lasting fault, once until the recovery. */
-    synchronized void trouble(String kind, String message) {
-        if (troubles.add(kind)) {
+    synchronized void lastingFault(String kind, String message) {
+        if (reported.add(kind)) {
             write(Level.WARNING, message, null);
         }
     }
 
-    synchronized boolean hasTrouble() {
-        return !troubles.isEmpty();
+    synchronized boolean hasLastingFault() {
+        return !reported.isEmpty();
     }
 
     synchronized void recovery(String message) {
-        troubles.clear();
+        reported.clear();
         write(Level.INFO, message, null);
     }
 
@@ -51,6 +51,7 @@ final class Log {
         if (now < quietUntil.getOrDefault(kind, now)) {
             return false;
         }
+
         quietUntil.put(kind, now + QUIET_MS);
         return true;
     }

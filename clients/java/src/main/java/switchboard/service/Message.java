@@ -76,8 +76,8 @@ public final class Message {
         try {
             MessageDigest digest = MessageDigest.getInstance("SHA-256");
             digest.update((event + '\0' + isBinary()).getBytes(StandardCharsets.UTF_8));
-            return ByteBuffer.wrap(digest.digest(bytes == null ? json.getBytes(StandardCharsets.UTF_8) : bytes))
-                    .getLong();
+            byte[] payload = bytes == null ? json.getBytes(StandardCharsets.UTF_8) : bytes;
+            return ByteBuffer.wrap(digest.digest(payload)).getLong();
         } catch (NoSuchAlgorithmException error) {
             throw new IllegalStateException("every JVM has SHA-256", error);
         }

@@ -69,6 +69,7 @@ final class Names {
         if (name == null || name.isEmpty()) {
             throw new IllegalArgumentException("a name is missing or empty");
         }
+
         StringBuilder encoded = new StringBuilder();
         for (byte unit : wellFormed(name).getBytes(StandardCharsets.UTF_8)) {
             if (unit == '-' || unit == '_' || unit > 0 && Character.isLetterOrDigit(unit)) {

@@ -47,11 +47,13 @@ final class OpenCalls {
         if (count >= max || bySocket.getOrDefault(socket, Set.of()).size() >= PER_SOCKET_MAX) {
             return CompletableFuture.completedFuture(status("busy"));
         }
+
         OpenCall open = new OpenCall(socket, bytesMax);
         long timeoutMs = call.path("timeout_ms").asLong();
-        IncomingCall incoming =
-                new IncomingCall(Json.text(call, "id"), Json.text(call, "event"), call.path("data").asText("null"),
-                Duration.ofMillis(timeoutMs), call.path("granted").asLong(), open.aborted.minimalCompletionStage());
+        IncomingCall incoming = new IncomingCall(Json.text(call, "id"), Json.text(call, "event"),
+                call.path("data").asText("null"), Duration.ofMillis(timeoutMs), call.path("granted").asLong(),
+                open.aborted.minimalCompletionStage());
+
         open.begin(timeoutMs);
         if (!sockets.enqueue(socket, () -> open.run(client, incoming), incoming.json().length())) {
             open.result.complete(status("gone"));
@@ -107,10 +109,15 @@ final class OpenCalls {
             timer.start(timeoutMs, () -> abort("timeout", Abort.TIMEOUT));
             bySocket.computeIfAbsent(socket, key -> new HashSet<>()).add(this);
             count++;
+
             result.whenComplete((body, cancellation) -> {
                 timer.stop();
                 count--;
-                bySocket.computeIfPresent(socket, (key, calls) -> calls.remove(this) && calls.isEmpty() ? null : calls);
+                bySocket.computeIfPresent(socket, (key, calls) -> {
+                    calls.remove(this);
+                    return calls.isEmpty() ? null : calls;
+                });
+
                 if (cancellation != null) {
                     Threads.callback(() -> aborted.complete(Abort.CANCELLED));
                 }
@@ -134,6 +141,7 @@ final class OpenCalls {
                 }
                 isStarted = true;
             }
+
             try {
                 CompletableFuture<?> reply = client.answerCall(incoming);
                 reply.whenComplete(this::finish);
@@ -162,6 +170,7 @@ final class OpenCalls {
                 }
                 return status("disconnected");
             }
+
             try {
                 return answered("reply", reply);
             } catch (IllegalArgumentException invalid) {

@@ -46,17 +46,17 @@ final class Outbox {
 
     private final Reactor reactor;
     private final Log log;
-    private final Supplier<Stream> current;
+    private final Supplier<SessionStream> current;
     private final Reactor.Timer pause;
     private final NavigableMap<Long, Outgoing> waiting = new TreeMap<>();
     /** Pushes without a response. All of them are on {@code carrier}, which keeps their order. */
     private final Set<Outgoing> open = new HashSet<>();
-    private Stream carrier;
+    private SessionStream carrier;
     private long waitingBytes;
     private long openBytes;
     private long number;
 
-    Outbox(Reactor reactor, Log log, Supplier<Stream> current) {
+    Outbox(Reactor reactor, Log log, Supplier<SessionStream> current) {
         this.reactor = reactor;
         this.log = log;
         this.current = current;
@@ -66,36 +66,42 @@ final class Outbox {
     void add(Outgoing push) {
         if (push.bytes > WAITING_BYTES_MAX) {
             refuse(push, tooLarge(push.bytes, carrier == null ? WAITING_BYTES_MAX : carrier.limits().pushBytesMax()));
-        } else if (waiting.size() >= WAITING_MAX || waitingBytes + push.bytes > WAITING_BYTES_MAX) {
+            return;
+        }
+        if (waiting.size() >= WAITING_MAX || waitingBytes + push.bytes > WAITING_BYTES_MAX) {
             String why = "the queue of pushes is full, with " + waiting.size() + " pushes of " + waitingBytes
                     + " bytes";
             log.event("queue", "pushes are unavailable: " + why);
             giveUp(push, why);
-        } else {
-            Reactor.Timer deadline = reactor.timer();
-            deadline.start(push.deadlineMs, () -> giveUp(push, "no result within " + push.deadlineMs + " ms"));
-            push.result.whenComplete((result, error) -> deadline.stop());
-            push.number = ++number;
-            enqueue(push);
-            flush();
+            return;
         }
+
+        Reactor.Timer deadline = reactor.timer();
+        deadline.start(push.deadlineMs, () -> giveUp(push, "no result within " + push.deadlineMs + " ms"));
+        push.result.whenComplete((result, error) -> deadline.stop());
+
+        push.number = ++number;
+        enqueue(push);
+        flush();
     }
 
     /** Sends waiting pushes as far as the current stream has room. */
     void flush() {
-        Stream stream = current.get();
+        SessionStream stream = current.get();
         if (stream == null || stream.isSilent() || pause.isRunning() || stream != carrier && !open.isEmpty()) {
             return;
         }
+
         carrier = stream;
-        Stream.Limits limits = stream.limits();
+        SessionStream.Limits limits = stream.limits();
         while (!waiting.isEmpty() && open.size() < limits.pushesMax() && openBytes < OPEN_BYTES_MAX) {
             Outgoing push = waiting.pollFirstEntry().getValue();
             waitingBytes -= push.bytes;
+
             if (push.payloadBytes > limits.pushBytesMax()) {
                 refuse(push, tooLarge(push.payloadBytes, limits.pushBytesMax()));
-            } else if (push.bytes > limits.frameBytesMax() - Stream.ENVELOPE_BYTES) {
-                refuse(push, tooLarge(push.bytes, limits.frameBytesMax() - Stream.ENVELOPE_BYTES));
+            } else if (push.bytes > limits.frameBytesMax() - SessionStream.ENVELOPE_BYTES) {
+                refuse(push, tooLarge(push.bytes, limits.frameBytesMax() - SessionStream.ENVELOPE_BYTES));
             } else {
                 open.add(push);
                 openBytes += push.bytes;
@@ -105,12 +111,13 @@ final class Outbox {
     }
 
     /** Takes back the open pushes of a closed stream, which may or may not have arrived. */
-    void closed(Stream stream) {
+    void closed(SessionStream stream) {
         if (stream == carrier) {
             for (Outgoing push : open) {
                 push.lost = true;
                 enqueue(push);
             }
+
             open.clear();
             openBytes = 0;
             flush();
@@ -142,6 +149,7 @@ final class Outbox {
     private void settle(Outgoing push, int status, JsonNode body) {
         open.remove(push);
         openBytes -= push.bytes;
+
         if (status / 100 == 2) {
             push.result.complete(PushResult.of(body, push.key, push.lost));
         } else {
@@ -177,9 +185,9 @@ final class Outbox {
         if (waiting.remove(push.number) != null) {
             waitingBytes -= push.bytes;
         }
-        refuse(push, new SwitchboardException(open.contains(push)
-                ? SwitchboardException.UNKNOWN
-                : SwitchboardException.UNAVAILABLE, why));
+
+        String code = open.contains(push) ? SwitchboardException.UNKNOWN : SwitchboardException.UNAVAILABLE;
+        refuse(push, new SwitchboardException(code, why));
     }
 
     private static SwitchboardException tooLarge(long bytes, long max) {

@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.UUID;
 import java.util.function.Consumer;
 
-/** Message to clients, and the terms of its delivery. Immutable: each option returns a copy. */
+/** Message to clients, and the options of its delivery. Immutable: each option returns a copy. */
 public final class Push {
     /** Condition for the outcome {@code DELIVERED}. */
     public enum Ack { NONE, WRITTEN, CLIENT }
@@ -19,20 +19,20 @@ public final class Push {
     final String json;
     final byte[] bytes;
 
-    private final Terms terms;
+    private final Options options;
 
     /** Options, which change only before they enter the final field of a push. */
-    private static final class Terms {
+    private static final class Options {
         private final ObjectNode fields = Json.object();
         private long timeoutMs;
         private long deadlineMs;
         private String idempotencyKey;
     }
 
-    private Push(String json, byte[] bytes, Terms terms) {
+    private Push(String json, byte[] bytes, Options options) {
         this.json = json;
         this.bytes = bytes;
-        this.terms = terms;
+        this.options = options;
     }
 
     /** Message without a name. See {@link #of(String, Object)}. */
@@ -45,18 +45,19 @@ public final class Push {
      * payload, or any value that Jackson can write. It is copied at once.
      */
     public static Push of(String event, Object data) {
-        Terms terms = new Terms();
+        Options options = new Options();
         if (event != null) {
-            terms.fields.put("event", event);
+            options.fields.put("event", event);
         }
+
         if (data instanceof ByteBuffer buffer) {
             byte[] bytes = new byte[buffer.remaining()];
             buffer.duplicate().get(bytes);
-            return new Push(null, bytes, terms);
+            return new Push(null, bytes, options);
         }
         return data instanceof byte[] bytes
-                ? new Push(null, bytes.clone(), terms)
-                : new Push(Json.write(data), null, terms);
+                ? new Push(null, bytes.clone(), options)
+                : new Push(Json.write(data), null, options);
     }
 
     /** Condition for {@code DELIVERED}. The default is {@code WRITTEN}. */
@@ -123,24 +124,24 @@ public final class Push {
     }
 
     String keyOrRandom() {
-        return terms.idempotencyKey == null ? UUID.randomUUID().toString() : terms.idempotencyKey;
+        return options.idempotencyKey == null ? UUID.randomUUID().toString() : options.idempotencyKey;
     }
 
     boolean hasKeyOrDeadline() {
-        return terms.idempotencyKey != null || terms.deadlineMs > 0;
+        return options.idempotencyKey != null || options.deadlineMs > 0;
     }
 
     long timeoutMs() {
-        return terms.timeoutMs;
+        return options.timeoutMs;
     }
 
     long deadlineMs(Cluster cluster) {
-        return terms.deadlineMs > 0 ? terms.deadlineMs : cluster.pushDeadlineMs;
+        return options.deadlineMs > 0 ? options.deadlineMs : cluster.pushDeadlineMs;
     }
 
     /** Fields of the API, without a binary payload. */
     ObjectNode fields() {
-        ObjectNode fields = Json.object().setAll(terms.fields);
+        ObjectNode fields = Json.object().setAll(options.fields);
         return json == null ? fields : fields.putRawValue("data", new RawValue(json));
     }
 
@@ -154,12 +155,13 @@ public final class Push {
         return bytes == null ? Names.bytes(json) : (bytes.length + 2L) / 3 * 4;
     }
 
-    private Push with(Consumer<Terms> change) {
-        Terms copy = new Terms();
-        copy.fields.setAll(terms.fields);
-        copy.timeoutMs = terms.timeoutMs;
-        copy.deadlineMs = terms.deadlineMs;
-        copy.idempotencyKey = terms.idempotencyKey;
+    private Push with(Consumer<Options> change) {
+        Options copy = new Options();
+        copy.fields.setAll(options.fields);
+        copy.timeoutMs = options.timeoutMs;
+        copy.deadlineMs = options.deadlineMs;
+        copy.idempotencyKey = options.idempotencyKey;
+
         change.accept(copy);
         return new Push(json, bytes, copy);
     }

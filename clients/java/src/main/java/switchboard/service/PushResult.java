@@ -54,6 +54,7 @@ public final class PushResult {
             case "failed" -> Outcome.FAILED;
             default -> Outcome.UNKNOWN;
         };
+
         if (outcome == Outcome.UNKNOWN) {
             return of(new SwitchboardException(SwitchboardException.UNKNOWN, "the response has no outcome"), key,
                     false);
@@ -68,6 +69,7 @@ public final class PushResult {
         if (lost) {
             return afterLoss(error.getMessage(), key);
         }
+
         Outcome outcome = switch (error.code()) {
             case "offline" -> Outcome.OFFLINE;
             case SwitchboardException.UNAVAILABLE -> Outcome.UNAVAILABLE;

@@ -4,17 +4,21 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.LongSupplier;
 
 /** Answers to the questions of the cluster about subscribers. */
 final class Queries {
     private static final long TIMEOUT_MS = 1000;
+
+    private static final Comparator<Map.Entry<String, Integer>> LARGEST_FIRST =
+            Map.Entry.<String, Integer>comparingByValue().reversed().thenComparing(Map.Entry.comparingByKey());
 
     private final Reactor reactor;
     private final Sockets sockets;
@@ -50,18 +54,22 @@ final class Queries {
     private ObjectNode largest(JsonNode query) {
         Map<String, Integer> counts = new HashMap<>();
         if (query.hasNonNull("connections")) {
-            Json.texts(query.get("connections")).stream().distinct().map(sockets::find).filter(Objects::nonNull)
-                    .forEach(socket ->
-                    socket.subscriptions.keySet().forEach(topic -> counts.merge(topic, 1, Integer::sum)));
+            for (String id : new HashSet<>(Json.texts(query.get("connections")))) {
+                Registration socket = sockets.find(id);
+                if (socket != null) {
+                    socket.subscriptions.keySet().forEach(topic -> counts.merge(topic, 1, Integer::sum));
+                }
+            }
         } else {
             topics.names().forEach(topic -> counts.put(topic, topics.members(topic).size()));
         }
+
         String prefix = query.path("prefix").asText("");
         ObjectNode result = Json.object();
         ArrayNode list = result.putArray("topics");
-        counts.entrySet().stream().filter(one -> one.getKey().startsWith(prefix))
-                .sorted(Map.Entry.<String,
-                Integer>comparingByValue().reversed().thenComparing(Map.Entry.comparingByKey()))
+        counts.entrySet().stream()
+                .filter(one -> one.getKey().startsWith(prefix))
+                .sorted(LARGEST_FIRST)
                 .limit(query.path("limit").asLong())
                 .forEach(one -> list.addArray().add(one.getKey()).add(one.getValue()));
         return result;
@@ -72,11 +80,13 @@ final class Queries {
         if (query.path("known").asLong(-1) != topics.version(topic)) {
             return CompletableFuture.completedFuture(members(query, bytesMax));
         }
+
         CompletableFuture<ObjectNode> result = new CompletableFuture<>();
         Reactor.Timer timer = reactor.timer();
         Runnable answer = () -> result.complete(members(query, bytesMax));
         // The timer puts the answer after the whole change, which may be a batch of many.
         Runnable watcher = () -> timer.start(0, answer);
+
         timer.start(query.path("timeout_ms").asLong(0), answer);
         topics.watch(topic, watcher);
         result.whenComplete((body, error) -> {
@@ -91,10 +101,13 @@ final class Queries {
         ObjectNode result =
                 Json.object().put("count", topics.members(topic).size()).put("version", topics.version(topic));
         ArrayNode page = result.putArray("members");
+
         Iterator<Registration> rest =
                 topics.members(topic).tailMap(query.path("after").asLong(), false).values().iterator();
+        long limit = query.path("limit").asLong();
+        long bytes = 0;
         // Half a frame leaves room for the member that crosses the line.
-        for (long bytes = 0; rest.hasNext() && page.size() < query.path("limit").asLong() && bytes < bytesMax / 2;) {
+        while (rest.hasNext() && page.size() < limit && bytes < bytesMax / 2) {
             Registration socket = rest.next();
             ObjectNode member = page.addObject().put("serial", socket.serial).put("user", socket.user);
             member.<ObjectNode>setAll(socket.options.fields).remove("remote");
@@ -110,6 +123,7 @@ final class Queries {
             Registration socket = sockets.find(id.asText());
             return socket == null ? CompletableFuture.completedFuture("gone") : subscribe(socket, names, timeoutMs);
         });
+
         return CompletableFuture.allOf(statuses.toArray(CompletableFuture<?>[]::new))
                 .thenApply(all -> report(statuses.stream().map(CompletableFuture::join).toList()));
     }
@@ -119,10 +133,12 @@ final class Queries {
         List<String> added =
                 names.stream().distinct().filter(topic -> !socket.subscriptions.containsKey(topic)).toList();
         added.forEach(topic -> topics.add(socket, topic));
+
         List<CompletableFuture<Boolean>> waits =
                 names.stream().map(topic -> topics.confirmation(socket, topic, false)).toList();
         Reactor.Timer timer = reactor.timer();
         timer.start(timeoutMs, () -> waits.forEach(wait -> wait.complete(false)));
+
         return CompletableFuture.allOf(waits.toArray(CompletableFuture<?>[]::new)).handleAsync((all, error) -> {
             timer.stop();
             if (!socket.isOpen) {
@@ -132,6 +148,7 @@ final class Queries {
                 tell(socket, added, true);
                 return "done";
             }
+
             for (String topic : added) {
                 if (socket.subscriptions.containsKey(topic) && !socket.subscriptions.get(topic).isJoined) {
                     topics.leave(socket, topic);
@@ -148,12 +165,14 @@ final class Queries {
             if (socket == null) {
                 return "gone";
             }
+
             List<String> ended = new ArrayList<>();
             for (String topic : Json.texts(query.path("topics"))) {
                 if (topics.leave(socket, topic)) {
                     ended.add(topic);
                 }
             }
+
             tell(socket, List.copyOf(ended), false);
             return "done";
         }));

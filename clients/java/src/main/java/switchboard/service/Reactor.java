@@ -25,6 +25,7 @@ final class Reactor {
 
         void start(long ms, Runnable task) {
             stop();
+
             long own = generation;
             scheduled = thread.schedule(() -> run(() -> {
                 if (generation == own) {
@@ -38,7 +39,10 @@ final class Reactor {
         void expect(long ms, Runnable task) {
             long first = Math.max(0, ms - READING_MS);
             long due = Threads.now() + first;
-            start(first, () -> start(Threads.now() - due > READING_MS ? WAKING_MS : READING_MS, task));
+            start(first, () -> {
+                boolean wasPaused = Threads.now() - due > READING_MS;
+                start(wasPaused ? WAKING_MS : READING_MS, task);
+            });
         }
 
         void stop() {

@@ -43,7 +43,11 @@ public final class RegisterOptions {
 
     private RegisterOptions withName(String field, String name, int bytesMax) {
         ObjectNode copy = fields.deepCopy();
-        return new RegisterOptions(policy,
-                name == null ? copy.without(field) : copy.put(field, Names.checked(field, name, 0, bytesMax)));
+        if (name == null) {
+            copy.remove(field);
+        } else {
+            copy.put(field, Names.checked(field, name, 0, bytesMax));
+        }
+        return new RegisterOptions(policy, copy);
     }
 }

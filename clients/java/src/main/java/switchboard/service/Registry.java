@@ -98,9 +98,12 @@ public final class Registry implements Sender, AutoCloseable {
         }
 
         String nameOrDefault() {
+            if (name != null) {
+                return name;
+            }
+
             String random = UUID.randomUUID().toString().substring(0, 8);
-            return name != null ? name : Names.truncated(host(), HOST_BYTES_MAX) + "-" + ProcessHandle.current().pid()
-                    + "-" + random;
+            return Names.truncated(host(), HOST_BYTES_MAX) + "-" + ProcessHandle.current().pid() + "-" + random;
         }
 
         /** Containers have the variable, which saves a lookup of the name. */
@@ -158,6 +161,7 @@ public final class Registry implements Sender, AutoCloseable {
         Names.checked("user", user, 1, Names.USER_BYTES_MAX);
         Objects.requireNonNull(client, "client");
         Objects.requireNonNull(options, "options");
+
         synchronized (session.reactor) {
             if (!session.start()) {
                 throw new IllegalStateException("the registry is closed");
@@ -220,6 +224,7 @@ public final class Registry implements Sender, AutoCloseable {
             if (!session.start()) {
                 return CompletableFuture.failedFuture(new IllegalStateException("the registry is closed"));
             }
+
             session.outbox.add(outgoing);
             return Threads.handOver(outgoing.result);
         }
@@ -250,8 +255,13 @@ public final class Registry implements Sender, AutoCloseable {
 
     private CompletableFuture<Boolean> until(Registration registration, Predicate<Registration> holds) {
         synchronized (session.reactor) {
-            return Threads.handOver(session.sockets.until(own(registration), future -> holds.test(registration)
-                    && future.complete(true)));
+            CompletableFuture<Boolean> result = session.sockets.until(own(registration), future -> {
+                if (!holds.test(registration)) {
+                    return false;
+                }
+                return future.complete(true);
+            });
+            return Threads.handOver(result);
         }
     }
 

@@ -49,6 +49,7 @@ final class RepeatedRequest<T> extends Attempts<T> {
             result.complete(lost ? exhausted() : recovery.apply(error));
             return;
         }
+
         cluster.avoid(endpoint);
         lost |= error.code().equals(SwitchboardException.UNKNOWN);
         retryAfterMs = Math.max(retryAfterMs, error.retryAfter().toMillis());
@@ -63,9 +64,10 @@ final class RepeatedRequest<T> extends Attempts<T> {
 
     @Override
     T exhausted() {
-        return recovery.apply(lost
-                ? new SwitchboardException(SwitchboardException.UNKNOWN,
-                messages() + "; the request may have taken effect")
-                : new SwitchboardException(SwitchboardException.UNAVAILABLE, messages()));
+        if (lost) {
+            String message = messages() + "; the request may have taken effect";
+            return recovery.apply(new SwitchboardException(SwitchboardException.UNKNOWN, message));
+        }
+        return recovery.apply(new SwitchboardException(SwitchboardException.UNAVAILABLE, messages()));
     }
 }

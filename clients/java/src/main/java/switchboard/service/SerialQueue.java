@@ -29,6 +29,7 @@ final class SerialQueue {
         if (tasks.size() >= TASKS_MAX || bytes + size > BYTES_MAX) {
             return false;
         }
+
         tasks.add(new Task(action, size));
         bytes += size;
         if (!isRunning) {
@@ -41,7 +42,9 @@ final class SerialQueue {
     private synchronized Task next() {
         Task task = tasks.poll();
         isRunning = task != null;
-        bytes -= isRunning ? task.bytes : 0;
+        if (task != null) {
+            bytes -= task.bytes;
+        }
         return task;
     }
 
@@ -51,12 +54,14 @@ final class SerialQueue {
             if (task == null) {
                 return;
             }
+
             try {
                 task.action.run();
             } catch (RuntimeException | Error error) {
                 onFailure.accept(error);
             }
         }
+
         Threads.callback(this::run);
     }
 }

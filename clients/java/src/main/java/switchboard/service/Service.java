@@ -75,8 +75,9 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<PushResult> push(Receiver receiver, Push push) {
         String key = push.keyOrRandom();
         ObjectNode body = receiver.field.has("topics") ? push.body().setAll(receiver.field) : push.body();
-        return new RepeatedRequest<>(cluster, post(receiver.path, body, key), push.deadlineMs(cluster),
-                push.timeoutMs(),
+        Cluster.Request request = post(receiver.path, body, key);
+
+        return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(),
                 (answer, lost) -> PushResult.of(answer, key, lost), error -> unsent(error, key)).start();
     }
 
@@ -85,6 +86,7 @@ public final class Service implements Sender, AutoCloseable {
         String key = push.keyOrRandom();
         List<String> names = List.copyOf(users);
         Cluster.Request request = post("/v1/users:push", push.body().set("users", Json.array(names)), key);
+
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(), (answer, lost) -> {
             Map<String, PushResult> results = new LinkedHashMap<>();
             answer.required("results")
@@ -107,11 +109,10 @@ public final class Service implements Sender, AutoCloseable {
         ObjectNode body = Json.object();
         ArrayNode bodies = body.putArray("items");
         items.forEach(item -> bodies.add(item.push.body().<ObjectNode>setAll(item.receiver.field)));
+
         long waitMs = items.stream().mapToLong(item -> item.push.timeoutMs()).max().orElse(0);
         return new RepeatedRequest<>(cluster, post("/v1/push:batch", body, key), cluster.pushDeadlineMs, waitMs,
-                (answer, lost) -> Json.list(answer.required("results"), one -> one.has("error")
-                        ? PushResult.of(SwitchboardException.of(0, one), key, lost)
-                        : PushResult.of(inherit(one, answer), key, lost)),
+                (answer, lost) -> Json.list(answer.required("results"), one -> ofItem(one, answer, key, lost)),
                 error -> Collections.nCopies(bodies.size(), unsent(error, key))).start();
     }
 
@@ -141,10 +142,12 @@ public final class Service implements Sender, AutoCloseable {
     /** Looks up a connection. */
     public CompletableFuture<Optional<Connection>> connection(String id) {
         String path = "/v1/connections/" + Names.segment(id) + freshness.query();
-        return new RepeatedRequest<Optional<Connection>>(cluster, new Cluster.Request("GET", path, null, null, false),
-                cluster.deadlineMs, 0, (body, lost) -> Optional.of(Connection.of(body, Json.text(body, "user"))),
+        Cluster.Request request = new Cluster.Request("GET", path, null, null, false);
+
+        return new RepeatedRequest<Optional<Connection>>(cluster, request, cluster.deadlineMs, 0,
+                (body, lost) -> Optional.of(Connection.of(body, Json.text(body, "user"))),
                 error -> error.body().has("as_of_revision") ? Optional.empty() : RepeatedRequest.rethrow(error))
-                        .start();
+                .start();
     }
 
     /** Counts the subscribers of a topic. */
@@ -229,6 +232,7 @@ public final class Service implements Sender, AutoCloseable {
             page.required("members").forEach(
                     one -> members.add(new Topic.Member(Json.text(one, "user"), Json.text(one, "connection"))));
             unknown.addAll(Json.texts(page.path("unknown")));
+
             String cursor = Json.text(page, "next_cursor");
             return cursor == null
                     ? CompletableFuture.completedFuture(new Topic.Members(List.copyOf(members), List.copyOf(unknown)))
@@ -239,6 +243,7 @@ public final class Service implements Sender, AutoCloseable {
     private CompletableFuture<List<Ban>> bans(Freshness query, List<Ban> bans) {
         return read("/v1/bans" + query.query(), null, page -> page).thenCompose(page -> {
             bans.addAll(Json.list(page.required("bans"), Ban::of));
+
             String cursor = Json.text(page, "next_cursor");
             return cursor == null
                     ? CompletableFuture.completedFuture(List.copyOf(bans))
@@ -277,12 +282,20 @@ public final class Service implements Sender, AutoCloseable {
         return PushResult.of(error, key, false).orThrow();
     }
 
+    private static PushResult ofItem(JsonNode entry, JsonNode answer, String key, boolean lost) {
+        if (entry.has("error")) {
+            return PushResult.of(SwitchboardException.of(0, entry), key, lost);
+        }
+        return PushResult.of(inherit(entry, answer), key, lost);
+    }
+
     private static PushResult ofUser(JsonNode entry, JsonNode answer, String key, boolean lost) {
         String outcome = entry.path("outcome").asText();
         ObjectNode report = inherit(entry, answer);
         if (SENT.contains(outcome)) {
             return PushResult.of(report, key, lost);
         }
+
         report.remove("id");
         report.putObject("error").put("code", outcome).put("message", "the result for this user is " + outcome);
         return PushResult.of(SwitchboardException.of(0, report), key, lost);

@@ -51,7 +51,7 @@ final class Session implements Carriers.Owner {
 
     private State state = State.NEW;
     /** Stream on which a sync waits for its response. */
-    private Stream syncing;
+    private SessionStream syncing;
     /** Whether the next sync is a renewal, which a change may bring forward. */
     private boolean isIdle;
     private String lastFault = "no response";
@@ -70,6 +70,7 @@ final class Session implements Carriers.Owner {
         if (settings.url != null) {
             identity.put("url", settings.url);
         }
+
         reactor = new Reactor(log);
         sockets = new Sockets(reactor, log, changes, this::forget);
         // A key can select an app, so only the cluster knows whether the lower limit applies.
@@ -80,6 +81,7 @@ final class Session implements Carriers.Owner {
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
         calls = new OpenCalls(reactor, sockets, settings.callsMax);
         queries = new Queries(reactor, sockets, topics, () -> revision);
+
         nextSync = reactor.timer();
         lateSync = reactor.timer();
         outage = reactor.timer();
@@ -108,7 +110,7 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public ObjectNode attachment(Stream stream) {
+    public ObjectNode attachment(SessionStream stream) {
         ObjectNode body = identity.deepCopy().put("attachment", ++attachments);
         if (sockets.session() != null) {
             body.put("session", sockets.session());
@@ -135,6 +137,7 @@ final class Session implements Carriers.Owner {
         }
         renewed(response, sentAt);
         ready.complete(null);
+
         syncing = null;
         sync();
         outbox.flush();
@@ -143,11 +146,12 @@ final class Session implements Carriers.Owner {
     /** Topics come first, so that a client that gets {@code missed} misses nothing afterwards. */
     private void restart(String id) {
         if (sockets.session() != null) {
-            log.trouble("session", "the session " + sockets.session() + " has ended, " + (Threads.now() - renewedAt)
+            long sinceRenewalMs = Threads.now() - renewedAt;
+            log.lastingFault("session", "the session " + sockets.session() + " has ended, " + sinceRenewalMs
                     + " ms after the last renewal of its lease of " + leaseMs
-                    + " ms: this process was blocked, paused or"
-                    + " cut off. All sockets are registered again");
+                    + " ms: this process was blocked, paused or cut off. All sockets are registered again");
         }
+
         changes.reset();
         topics.restart();
         sockets.restart(id);
@@ -162,18 +166,20 @@ final class Session implements Carriers.Owner {
     }
 
     private void sync() {
-        Stream stream = carriers.current();
+        SessionStream stream = carriers.current();
         isIdle = false;
         nextSync.stop();
         expectResults();
         if (stream == null || stream == syncing || state == State.CLOSED) {
             return;
         }
+
         ObjectNode body = Json.object();
         changes.writeBatch(body);
         List<Long> pending = sockets.pending();
         ArrayNode serials = body.putArray("pending");
         pending.forEach(serials::add);
+
         long sentAt = Threads.now();
         syncing = stream;
         lateSync.expect(leaseMs / 4, carriers::seek);
@@ -187,19 +193,21 @@ final class Session implements Carriers.Owner {
         });
     }
 
-    private void responded(Stream stream, int status, JsonNode response, List<Long> pending, long sentAt) {
+    private void responded(SessionStream stream, int status, JsonNode response, List<Long> pending, long sentAt) {
         boolean hasResults = status == 200 && !response.hasNonNull("error");
         if (hasResults) {
             outage.stop();
             sockets.setOutage(false);
             changes.settle(response.path("results"));
         }
+
         if (status == 200) {
             for (int index = 0; index < pending.size(); index++) {
                 sockets.grant(pending.get(index), response.path("granted").path(index));
             }
             renewed(response, sentAt);
         }
+
         if (hasResults) {
             succeeded(stream, response.path("renew_every_ms").asLong());
         } else {
@@ -213,19 +221,22 @@ final class Session implements Carriers.Owner {
         revision = response.path("revision").asLong(revision);
         response.path("requests").forEach(sockets::release);
         sockets.serveUntil(sentAt + response.path("serve_ms").asLong());
+
         boolean wasDraining = isDraining;
         isDraining = response.path("draining").asBoolean();
         if (isDraining && !wasDraining) {
             Threads.callback(() -> sockets.guard(onDrain::run));
         }
+
         sockets.resume();
     }
 
-    private void succeeded(Stream stream, long renewEveryMs) {
+    private void succeeded(SessionStream stream, long renewEveryMs) {
         lastFault = "no response";
-        if (carriers.confirm() && log.hasTrouble()) {
+        if (carriers.confirm() && log.hasLastingFault()) {
             log.recovery("the session " + sockets.session() + " is connected again, through " + stream.endpoint);
         }
+
         outbox.flush();
         if (changes.isEmpty()) {
             isIdle = true;
@@ -235,18 +246,20 @@ final class Session implements Carriers.Owner {
         }
     }
 
-    private void failed(Stream stream, int status, JsonNode response) {
-        lastFault = stream.endpoint + ": " + Stream.describe(status, response);
-        if ((status == 400 || status == 413) && changes.narrow(response)) {
+    private void failed(SessionStream stream, int status, JsonNode response) {
+        lastFault = stream.endpoint + ": " + SessionStream.describe(status, response);
+        if ((status == 400 || status == 413) && changes.splitBatch(response)) {
             log.event("batch", "a batch of changes is refused, and is sent in parts: " + lastFault);
             sockets.resume();
             sync();
             return;
         }
+
         if (status == 410) {
             sockets.serveUntil(Long.MIN_VALUE);
         }
         stream.isFenced |= status == 410 || status == 412;
+
         nextSync.start(RETRY_MS, this::sync);
         carriers.seek();
     }
@@ -255,9 +268,10 @@ final class Session implements Carriers.Owner {
         if (outage.isRunning() || sockets.isOutage() || state != State.RUNNING) {
             return;
         }
+
         outage.expect(OUTAGE_MS, () -> {
-            if (!log.hasTrouble()) {
-                log.trouble("outage", "the cluster has confirmed nothing for " + OUTAGE_MS + " ms: " + lastFault);
+            if (!log.hasLastingFault()) {
+                log.lastingFault("outage", "the cluster has confirmed nothing for " + OUTAGE_MS + " ms: " + lastFault);
             }
             sockets.setOutage(true);
             sockets.resume();
@@ -265,7 +279,7 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax) {
+    public CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax) {
         return switch (type) {
             case "deliver" -> deliver(body.has("kind") ? body : LegacyDeliveries.withKind(body), payload, bytesMax);
             case "query" -> queries.answer(body, bytesMax);
@@ -279,11 +293,12 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public void closed(Stream stream, int code, String reason) {
+    public void closed(SessionStream stream, int code, String reason) {
         if (code == CODE_KEY_REVOKED) {
             sockets.serveUntil(Long.MIN_VALUE);
-            log.trouble("key", "the cluster has ended the session: " + reason);
+            log.lastingFault("key", "the cluster has ended the session: " + reason);
         }
+
         if (stream == syncing) {
             syncing = null;
             lateSync.stop();
@@ -292,6 +307,7 @@ final class Session implements Carriers.Owner {
             lastFault = stream.endpoint + ": " + reason;
             expectResults();
         }
+
         outbox.closed(stream);
         if (state == State.CLOSED && code == CODE_SESSION_OVER && carriers.current() == null) {
             finish();
@@ -305,6 +321,7 @@ final class Session implements Carriers.Owner {
             sockets.all().forEach(sockets::unregister);
             outage.stop();
             ready.completeExceptionally(new IllegalStateException("the registry is closed"));
+
             closing.start(CLOSING_MS, this::end);
             outbox.drained().whenCompleteAsync((all, error) -> end(), reactor::execute);
         }
@@ -315,6 +332,7 @@ final class Session implements Carriers.Owner {
         if (state == State.CLOSED) {
             return;
         }
+
         state = State.CLOSED;
         carriers.retire();
         outbox.close();
@@ -322,7 +340,8 @@ final class Session implements Carriers.Owner {
             log.event("end", "the end of the session is not confirmed, so its users may stay online for a lease");
             finish();
         });
-        Stream stream = carriers.current();
+
+        SessionStream stream = carriers.current();
         ObjectNode body = Json.object().put("fenced", true);
         if (stream != null && !stream.isSilent()) {
             stream.request("end", body, (status, response) -> finish());

@@ -41,6 +41,7 @@ final class SingleUseBody implements BodyPublisher {
             bytes.subscribe(subscriber);
             return;
         }
+
         subscriber.onSubscribe(new Flow.Subscription() {
             @Override
             public void request(long count) { }

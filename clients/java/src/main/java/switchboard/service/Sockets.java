@@ -65,11 +65,14 @@ final class Sockets {
         if (!open.remove(socket.serial, socket)) {
             return;
         }
+
         socket.isOpen = false;
         pending.remove(socket.serial);
         behind.remove(socket);
+
         ObjectNode operation = Json.object().put("op", "unregister").put("serial", socket.serial);
         changes.toggle(socket.serial, new Changes.Change(operation, () -> { }, result -> { }));
+
         onClosed.accept(socket);
         resume(socket);
     }
@@ -83,8 +86,8 @@ final class Sockets {
     }
 
     void release(JsonNode request) {
-        evict(find(request.path("connection").asText()), request.path("code").asInt(),
-                request.path("reason").asText(""));
+        Registration socket = find(request.path("connection").asText());
+        evict(socket, request.path("code").asInt(), request.path("reason").asText(""));
     }
 
     /** Registers all open sockets in a new session. */
@@ -109,7 +112,7 @@ final class Sockets {
             return;
         }
 
-        for (Registration older : takeovers.olderRivals(socket)) {
+        for (Registration older : takeovers.supersededBy(socket)) {
             evict(older, CODE_REFUSED, "");
             changes.take(older.serial);
         }
@@ -120,6 +123,7 @@ final class Sockets {
         if (!socket.isOpen) {
             return;
         }
+
         if (error.isObject()) {
             socket.owner = error.hasNonNull("owner") ? Owner.of(error.get("owner")) : null;
             String reason = error.path("code").asText();
@@ -129,6 +133,7 @@ final class Sockets {
             evict(socket, reason.equals("connection_limit") ? CODE_CONNECTION_LIMIT : code, reason);
             return;
         }
+
         socket.connection = Json.text(result, "connection");
         pending.add(socket.serial);
         grant(socket.serial, result.path("granted"));
@@ -142,6 +147,7 @@ final class Sockets {
             if (socket.isServed) {
                 behind.add(socket);
             }
+
             socket.since = revision.asLong();
             socket.isServed = true;
             socket.isGranted = true;
@@ -163,6 +169,7 @@ final class Sockets {
         if (session == null || session.length() != dash || !id.regionMatches(2, session, 2, digits)) {
             return null;
         }
+
         try {
             return open.get(Long.parseLong(id, dash + 1, id.length(), 10));
         } catch (NumberFormatException foreign) {
@@ -243,6 +250,7 @@ final class Sockets {
         List<Registration> sockets = behind.stream().filter(this::serves).toList();
         sockets.forEach(behind::remove);
         sockets.forEach(this::tellMissed);
+
         List.copyOf(waiters.keySet()).forEach(this::resume);
     }
 
@@ -287,6 +295,7 @@ final class Sockets {
         if (socket.queue.offer(task, bytes)) {
             return true;
         }
+
         log.event("slow", "a socket of the user " + socket.user + " is closed, because its queue of writes is full");
         reactor.execute(() -> evict(socket, CODE_SLOW, "slow"));
         return false;

@@ -15,7 +15,7 @@ public final class SwitchboardException extends RuntimeException {
     private static final int EXCERPT_BYTES_MAX = 200;
 
     /** Codes with which a process fails any request for now. */
-    private static final Set<String> PASSING = Set.of(UNAVAILABLE, "timeout", "rate_limited");
+    private static final Set<String> TRANSIENT_CODES = Set.of(UNAVAILABLE, "timeout", "rate_limited");
 
     /** Codes for the responses of a proxy. */
     private static final Map<Integer, String> FOREIGN_CODES =
@@ -44,7 +44,14 @@ public final class SwitchboardException extends RuntimeException {
         String code = error.path("code").asText();
         String applied = Json.text(error, "applied");
         boolean mayHaveApplied = applied == null ? changes && code.equals("timeout") : applied.equals(UNKNOWN);
-        String own = mayHaveApplied ? UNKNOWN : PASSING.contains(code) ? UNAVAILABLE : code;
+
+        String own = code;
+        if (mayHaveApplied) {
+            own = UNKNOWN;
+        } else if (TRANSIENT_CODES.contains(code)) {
+            own = UNAVAILABLE;
+        }
+
         ObjectNode object = body instanceof ObjectNode fields ? fields : Json.object();
         return new SwitchboardException(own, error.path("message").asText(), status, retryAfter, object);
     }
@@ -63,6 +70,7 @@ public final class SwitchboardException extends RuntimeException {
         } catch (IllegalArgumentException foreign) {
             // The excerpt below shows the text.
         }
+
         // A proxy that answers 5xx may have passed the request on.
         String code = FOREIGN_CODES.getOrDefault(status, status >= 500 ? "timeout" : "bad_request");
         String excerpt = Json.write(Names.truncated(text, EXCERPT_BYTES_MAX));

@@ -47,7 +47,7 @@ final class Takeovers {
     }
 
     /** Earlier sockets of this process whose place a socket takes. Their order is certain. */
-    List<Registration> olderRivals(Registration socket) {
+    List<Registration> supersededBy(Registration socket) {
         if (byUser == null) {
             byUser = open.stream().collect(Collectors.groupingBy(Registration::user));
         }

@@ -27,7 +27,7 @@ final class Threads {
     private static final ScheduledThreadPoolExecutor TIMER = scheduler("switchboard-timer");
     private static final ThreadPoolExecutor POOL = new ThreadPoolExecutor(
             POOL_MIN, POOL_MAX, IDLE_SECONDS, TimeUnit.SECONDS, new LinkedBlockingQueue<>(),
-                    daemons("switchboard-callback"));
+            daemons("switchboard-callback"));
     private static final AtomicLong STARTED = new AtomicLong();
     private static final AtomicBoolean IS_WATCHED = new AtomicBoolean();
 
@@ -69,6 +69,7 @@ final class Threads {
         if (internal.isDone()) {
             return internal.copy();
         }
+
         CompletableFuture<T> external = new CompletableFuture<>();
         internal.whenComplete((value, error) -> callback(() -> {
             if (error == null) {
@@ -95,6 +96,7 @@ final class Threads {
         } else if (STARTED.get() == startedBefore) {
             POOL.setCorePoolSize(Math.min(POOL_MAX, Math.max(POOL_MIN, 2 * POOL.getPoolSize())));
         }
+
         IS_WATCHED.set(false);
         watch();
     }

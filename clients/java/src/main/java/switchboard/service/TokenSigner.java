@@ -61,6 +61,7 @@ public final class TokenSigner {
         if (!block.find()) {
             throw new IllegalArgumentException("privateKey: no BEGIN PRIVATE KEY; convert the key with `openssl pkey`");
         }
+
         PKCS8EncodedKeySpec encoded = new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(block.group(1)));
         for (String type : List.of("RSA", "EC", "Ed25519")) {
             try {
@@ -130,6 +131,7 @@ public final class TokenSigner {
         if (rights.policy != null) {
             payload.setAll(rights.policy.fields);
         }
+
         String signed = encode(header) + "." + encode(payload);
         return signed + "." + encode(sign(signed.getBytes(StandardCharsets.US_ASCII)));
     }
@@ -156,6 +158,7 @@ public final class TokenSigner {
                 signature.update(text);
                 return signature.sign();
             }
+
             Mac mac = Mac.getInstance(algorithm);
             mac.init(key);
             return mac.doFinal(text);
@@ -172,9 +175,12 @@ public final class TokenSigner {
         try {
             AlgorithmParameters parameters = AlgorithmParameters.getInstance("EC");
             parameters.init(new ECGenParameterSpec(curve));
-            return key instanceof ECKey elliptic
-                    && elliptic.getParams().getCurve()
-                    .equals(parameters.getParameterSpec(ECParameterSpec.class).getCurve());
+            if (!(key instanceof ECKey elliptic)) {
+                return false;
+            }
+
+            ECParameterSpec expected = parameters.getParameterSpec(ECParameterSpec.class);
+            return elliptic.getParams().getCurve().equals(expected.getCurve());
         } catch (GeneralSecurityException unknownCurve) {
             return false;
         }

@@ -57,6 +57,7 @@ final class Topics {
         if (!socket.isOpen) {
             return CompletableFuture.completedFuture(false);
         }
+
         add(socket, topic).isJoined = true;
         return confirmation(socket, topic, true);
     }
@@ -66,6 +67,7 @@ final class Topics {
         if (subscription == null) {
             subscription = new Subscription();
             socket.subscriptions.put(topic, subscription);
+
             Members members = topics.computeIfAbsent(topic, name -> new Members());
             members.bySerial.put(socket.serial, socket);
             if (members.bySerial.size() == 1) {
@@ -86,10 +88,15 @@ final class Topics {
             if (socket.subscriptions.get(topic) != subscription) {
                 return future.complete(false);
             }
+
             boolean isFound = confirmed.contains(topic) && socket.isGranted;
             boolean holds = (isFound || yieldsToOutage && sockets.isOutage()) && sockets.admits(socket);
-            subscription.isAnnounced |= holds;
-            return holds && future.complete(true);
+            if (!holds) {
+                return false;
+            }
+
+            subscription.isAnnounced = true;
+            return future.complete(true);
         });
     }
 
@@ -108,6 +115,7 @@ final class Topics {
         if (socket.subscriptions.remove(topic) == null) {
             return false;
         }
+
         Members members = topics.get(topic);
         members.bySerial.remove(socket.serial);
         if (members.bySerial.isEmpty()) {
@@ -115,6 +123,7 @@ final class Topics {
             changes.toggle(topic,
                     new Changes.Change(operation("leave", topic), () -> confirmed.remove(topic), result -> { }));
         }
+
         changed(topic, members);
         return true;
     }
@@ -134,6 +143,7 @@ final class Topics {
             refuse(topic, SwitchboardException.of(0, result));
             return;
         }
+
         confirmed.add(topic);
         for (Registration socket : members(topic).values()) {
             // A socket without its grant is told when that comes.
@@ -146,6 +156,7 @@ final class Topics {
     private void refuse(String topic, SwitchboardException error) {
         String message = "the cluster refuses the topic " + topic + ": " + error.getMessage();
         log.event("topic", message);
+
         for (Registration socket : List.copyOf(members(topic).values())) {
             Subscription subscription = socket.subscriptions.get(topic);
             subscription.refusal = error.reworded(error.code(), message);
@@ -154,6 +165,7 @@ final class Topics {
                 sockets.tell(socket, () -> socket.client.subscriptionsChanged(List.of(topic), false));
             }
         }
+
         // The directory has nothing to leave, and the next member has to ask again.
         changes.drop(topic);
     }
@@ -173,7 +185,10 @@ final class Topics {
     }
 
     void unwatch(String topic, Runnable watcher) {
-        watchers.computeIfPresent(topic, (name, set) -> set.remove(watcher) && set.isEmpty() ? null : set);
+        watchers.computeIfPresent(topic, (name, set) -> {
+            set.remove(watcher);
+            return set.isEmpty() ? null : set;
+        });
     }
 
     /** Subscribers by serial, as a live view. */

@@ -1,7 +1,7 @@
 package switchboard.service;
 
-import java.io.IOException;
 import com.fasterxml.jackson.databind.JsonNode;
+import java.io.IOException;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -22,29 +22,29 @@ final class Writes {
         static final Receipt TIMEOUT = new Receipt("timeout", null, null);
     }
 
-    /** Terms that all writes of a push share. {@code expiry} completes when its time is over. */
-    record Terms(String id, boolean isKeyed, long fingerprint, boolean wantsAck, CompletableFuture<Void> expiry) {
-        static Terms of(JsonNode push, Message message) {
+    /** State that all writes of a push share. {@code expiry} completes when its time is over. */
+    record Context(String id, boolean isKeyed, long fingerprint, boolean wantsAck, CompletableFuture<Void> expiry) {
+        static Context of(JsonNode push, Message message) {
             boolean isKeyed = push.path("keyed").asBoolean();
             long fingerprint = isKeyed ? message.fingerprint() : 0;
             boolean wantsAck = push.path("ack").asText().equals("client");
-            return new Terms(push.path("id").asText(), isKeyed, fingerprint, wantsAck, new CompletableFuture<>());
+            return new Context(push.path("id").asText(), isKeyed, fingerprint, wantsAck, new CompletableFuture<>());
         }
     }
 
     private record Key(String id, long serial) { }
 
-    private record Earlier(long fingerprint, CompletableFuture<Receipt> receipt) { }
+    private record RememberedWrite(long fingerprint, CompletableFuture<Receipt> receipt) { }
 
     private final Sockets sockets;
-    private final Map<Key, Earlier> remembered = new LinkedHashMap<>();
+    private final Map<Key, RememberedWrite> remembered = new LinkedHashMap<>();
 
     Writes(Sockets sockets) {
         this.sockets = sockets;
     }
 
     /** The future completes on any thread, and never fails. {@code socket} may be null. */
-    CompletableFuture<Receipt> write(Registration socket, Message message, Terms terms) {
+    CompletableFuture<Receipt> write(Registration socket, Message message, Context context) {
         if (socket == null) {
             return CompletableFuture.completedFuture(Receipt.GONE);
         }
@@ -53,9 +53,9 @@ final class Writes {
             return CompletableFuture.completedFuture(Receipt.FENCED);
         }
 
-        return once(socket.serial, terms, () -> {
+        return once(socket.serial, context, () -> {
             CompletableFuture<Receipt> receipt = new CompletableFuture<>();
-            if (!sockets.enqueue(socket, () -> writeNow(socket, message, terms, receipt), message.size())) {
+            if (!sockets.enqueue(socket, () -> writeNow(socket, message, context, receipt), message.size())) {
                 receipt.complete(Receipt.SLOW);
             }
             return receipt;
@@ -63,42 +63,44 @@ final class Writes {
     }
 
     /** Starts a write, unless an earlier push with this ID has done so for this serial. */
-    CompletableFuture<Receipt> once(long serial, Terms terms, Supplier<CompletableFuture<Receipt>> write) {
-        if (!terms.isKeyed) {
+    CompletableFuture<Receipt> once(long serial, Context context, Supplier<CompletableFuture<Receipt>> write) {
+        if (!context.isKeyed) {
             return write.get();
         }
-        Key key = new Key(terms.id, serial);
-        Earlier earlier = remembered.get(key);
+
+        Key key = new Key(context.id, serial);
+        RememberedWrite earlier = remembered.get(key);
         Receipt known = earlier == null ? null : earlier.receipt.getNow(null);
         if (earlier != null && known != Receipt.FENCED && known != Receipt.SLOW) {
-            return earlier.fingerprint == terms.fingerprint
+            return earlier.fingerprint == context.fingerprint
                     ? earlier.receipt
                     : CompletableFuture.completedFuture(Receipt.REFUSED);
         }
+
         CompletableFuture<Receipt> receipt = write.get();
-        remembered.put(key, new Earlier(terms.fingerprint, receipt));
+        remembered.put(key, new RememberedWrite(context.fingerprint, receipt));
         if (remembered.size() > REMEMBERED_MAX) {
             remembered.remove(remembered.keySet().iterator().next());
         }
         return receipt;
     }
 
-    private void writeNow(Registration socket, Message message, Terms terms, CompletableFuture<Receipt> receipt) {
+    private void writeNow(Registration socket, Message message, Context context, CompletableFuture<Receipt> receipt) {
         try {
             // The lease may have run out while the message waited.
             if (!sockets.serves(socket)) {
                 sockets.skipSoon(socket);
                 receipt.complete(socket.isOpen ? Receipt.FENCED : Receipt.GONE);
-            } else if (terms.wantsAck && socket.client instanceof Client.WithAcks client) {
+            } else if (context.wantsAck && socket.client instanceof Client.WithAcks client) {
                 CompletableFuture<?> reply = client.ask(message);
                 reply.whenComplete((value, error) ->
-                        receipt.complete(error == null ? acked(value) : failed(error, terms)));
-                terms.expiry.thenRunAsync(() -> reply.cancel(false), Threads::callback);
+                        receipt.complete(error == null ? acked(value) : failed(error, context)));
+                context.expiry.thenRunAsync(() -> reply.cancel(false), Threads::callback);
             } else {
                 receipt.complete(socket.client.push(message) ? Receipt.WRITTEN : Receipt.GONE);
             }
         } catch (IOException | RuntimeException | Error error) {
-            receipt.complete(failed(error, terms));
+            receipt.complete(failed(error, context));
         }
     }
 
@@ -110,10 +112,11 @@ final class Writes {
         }
     }
 
-    private Receipt failed(Throwable error, Terms terms) {
-        if (terms.expiry.isDone()) {
+    private Receipt failed(Throwable error, Context context) {
+        if (context.expiry.isDone()) {
             return Receipt.TIMEOUT;
         }
+
         sockets.report(Cluster.unwrap(error));
         return Receipt.GONE;
     }

@@ -13,7 +13,7 @@ import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 
 /** One WebSocket to a carrier: its requests, its deliveries with their credit, and its silence. */
-final class Stream {
+final class SessionStream {
     /** Room in a frame for the fields around a body. */
     static final int ENVELOPE_BYTES = 128;
 
@@ -33,19 +33,19 @@ final class Stream {
 
     /** Owner of a stream. */
     interface Listener {
-        void greeted(Stream stream);
+        void helloReceived(SessionStream stream);
 
         /** Result of a delivery or a query. The stream cancels it if the sender gives up. */
-        CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax);
+        CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax);
 
         /** The carrier has asked for a move, or is silent. */
-        void unfit(Stream stream);
+        void needsReplacement(SessionStream stream);
 
         /** The carrier wants all earlier streams closed. */
-        void cutOver(Stream stream);
+        void cutOver(SessionStream stream);
 
         /** {@code code} is the HTTP status of a refusal, a close code, or 0. */
-        void closed(Stream stream, int code, String reason);
+        void closed(SessionStream stream, int code, String reason);
     }
 
     final Endpoint endpoint;
@@ -72,7 +72,7 @@ final class Stream {
     private boolean isSilent;
     private boolean isClosed;
 
-    Stream(Reactor reactor, Log log, Endpoint endpoint, Listener listener) {
+    SessionStream(Reactor reactor, Log log, Endpoint endpoint, Listener listener) {
         this.reactor = reactor;
         this.log = log;
         this.endpoint = endpoint;
@@ -85,6 +85,7 @@ final class Stream {
         WebSocket.Builder builder =
                 http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs + HANDSHAKE_GRACE_MS));
         endpoint.headers().forEach(builder::header);
+
         builder.buildAsync(endpoint.stream(), frames).exceptionally(error -> {
             reactor.execute(() -> refused(Cluster.unwrap(error)));
             return null;
@@ -136,6 +137,7 @@ final class Stream {
         if (isClosed) {
             return;
         }
+
         isClosed = true;
         silence.stop();
         ack.stop();
@@ -143,12 +145,14 @@ final class Stream {
         if (writer != null) {
             writer.abort();
         }
+
         List.copyOf(unanswered.values()).forEach(result -> result.cancel(false));
         listener.closed(this, code, reason);
     }
 
     private void handle(JsonNode frame, byte[] payload) {
         isSilent = false;
+
         String type = frame.path("type").asText();
         switch (type) {
             case "hello" -> greet(frame);
@@ -166,7 +170,7 @@ final class Stream {
             }
             case "move" -> {
                 isMoving = true;
-                listener.unfit(this);
+                listener.needsReplacement(this);
             }
             case "cutover" -> listener.cutOver(this);
             default -> {
@@ -183,7 +187,7 @@ final class Stream {
             limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
                     hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
             watchSilence();
-            listener.greeted(this);
+            listener.helloReceived(this);
         }
     }
 
@@ -191,9 +195,10 @@ final class Stream {
         long limitMs = limits.heartbeatMs * 5 / 2;
         long leftMs = frames.heardAt() + limitMs - Threads.now();
         silence.expect(leftMs > 0 ? leftMs : limits.heartbeatMs, this::watchSilence);
+
         if (leftMs <= 0) {
             isSilent = true;
-            listener.unfit(this);
+            listener.needsReplacement(this);
         }
     }
 
@@ -202,8 +207,9 @@ final class Stream {
         if (!ack.isRunning()) {
             ack.start(ACK_MS, this::acknowledge);
         }
+
         CompletableFuture<ObjectNode> result =
-                listener.asked(type, body, payload, limits.frameBytesMax - ENVELOPE_BYTES);
+                listener.handleRequest(type, body, payload, limits.frameBytesMax - ENVELOPE_BYTES);
         unanswered.put(seq, result);
         result.whenComplete((answer, cancellation) -> {
             unanswered.remove(seq);
@@ -219,6 +225,7 @@ final class Stream {
         if (Names.bytes(body) <= limits.frameBytesMax - ENVELOPE_BYTES) {
             return body;
         }
+
         log.event("result",
                 "a result is dropped, because it exceeds the frame size of " + limits.frameBytesMax + " bytes");
         return "{}";
