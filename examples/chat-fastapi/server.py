@@ -50,6 +50,7 @@ app = FastAPI(lifespan=lifespan)
 async def login(user: Name, response: Response, former: SessionCookie = "") -> Report:
     # A real application checks a password here.
     await end_session(former)
+
     cookie = str(uuid4())
     sessions[cookie] = Session(user, device=str(uuid4()))
     response.set_cookie("chat", cookie, httponly=True, samesite="strict")
@@ -120,10 +121,12 @@ async def remove(room: MemberRoom, guest: Guest) -> Report:
             await service.unsubscribe(guest, [room.topic])
 
     room.members.pop(guest, None)
+
     # Until its end, a token from before the removal lets the guest subscribe again.
     later = asyncio.create_task(evict(ROOM_TOKEN_END_S))
     evictions.add(later)
     later.add_done_callback(evictions.discard)
+
     await evict()
     return await announce_rooms([*room.members, guest])
 

@@ -68,13 +68,16 @@ class Server:
         """Serves one client."""
         if self.stopping or self.registry.draining.is_set():
             raise web.HTTPServiceUnavailable
+
         # Check a token or a cookie here, and take the user from it.
         user = request.query.get("user", "")
         if not 1 <= len(user.encode(errors="replace")) <= USER_BYTES_MAX:
             raise web.HTTPBadRequest(text="user: missing or too long")
+
         # A client that does not answer a ping is gone.
         websocket = web.WebSocketResponse(heartbeat=PING_MS / 1000)
         await websocket.prepare(request)
+
         client = Client(websocket)
         registration = self.registry.register(user, client, policy="newest_wins")
         self.clients.add(client)
@@ -98,6 +101,7 @@ class Server:
             closing.add(asyncio.create_task(client.close(WSCloseCode.SERVICE_RESTART, "restart")))
             if index % (len(clients) // 100 + 1) == 0:
                 await asyncio.sleep(DRAIN / 100)
+
         if closing:
             await asyncio.wait(closing, timeout=DRAIN)
 
@@ -115,6 +119,7 @@ async def main() -> None:
     base = f"{HOST}:{listener.getsockname()[1]}"
     registry = Registry(APIS, key=KEY, gateway=NAME, deliver_url=f"http://{base}{DELIVER_PATH}", lease=LEASE_MS / 1000)
     server = Server(registry)
+
     application = web.Application(client_max_size=BODY_BYTES_MAX)
     application.add_routes([web.get("/ws", server.chat), web.post(DELIVER_PATH, server.deliver)])
     runner = web.AppRunner(application, shutdown_timeout=DRAIN)
@@ -126,6 +131,7 @@ async def main() -> None:
     stopped = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
     await stopped.wait()
+
     server.stopping = True
     drained.cancel()
     await server.send_away()

@@ -31,7 +31,10 @@ class Client:
     async def push(self, message: Message) -> bool:
         data = message.get("data")
         with suppress(WebSocketDisconnect, RuntimeError):
-            await (self.socket.send_bytes(data) if isinstance(data, bytes) else self.socket.send_json(message))
+            if isinstance(data, bytes):
+                await self.socket.send_bytes(data)
+            else:
+                await self.socket.send_json(message)
             return True
         return False
 

@@ -34,14 +34,18 @@ func (c client) Close(code int, reason string) {
 }
 
 func serve(registry *switchboard.Registry, w http.ResponseWriter, r *http.Request) {
+	ctx := r.Context()
 	// Check a token or a cookie here, and take the user from it.
-	ctx, user, room := r.Context(), r.FormValue("user"), "room:"+r.FormValue("room")
+	user := r.FormValue("user")
+	room := "room:" + r.FormValue("room")
+
 	socket, err := (&websocket.Upgrader{}).Upgrade(w, r, nil)
 	if err != nil {
 		return
 	}
 	defer socket.Close()
 	socket.SetReadLimit(16 << 10)
+
 	c := client{socket}
 	registration, err := registry.Register(user, c, switchboard.RegisterOptions{})
 	if err != nil {
@@ -49,6 +53,7 @@ func serve(registry *switchboard.Registry, w http.ResponseWriter, r *http.Reques
 		return
 	}
 	defer registration.Unregister()
+
 	// After Join, every push to the user or to the room finds this socket.
 	if registration.Join(ctx, room) != nil {
 		// A refused client has its close code from the registry by now.
@@ -56,6 +61,7 @@ func serve(registry *switchboard.Registry, w http.ResponseWriter, r *http.Reques
 		return
 	}
 	registration.Send(switchboard.Message{Event: "welcome", Topic: room})
+
 	for {
 		_, text, err := socket.ReadMessage()
 		if err != nil {
@@ -76,15 +82,18 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	listener, err := net.Listen("tcp", setting("LISTEN", "127.0.0.1:8000"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	stopped, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { serve(registry, w, r) })
 	go func() { log.Fatal(http.Serve(listener, nil)) }()
 	fmt.Printf("ws://%s/\n", listener.Addr())
+
 	<-stopped.Done()
 	if err := registry.Close(context.Background()); err != nil {
 		log.Print(err)

@@ -39,6 +39,7 @@ public final class Chat implements Client {
         room = "room:" + session.getRequestParameterMap().get("room").get(0);
         // Check a token or a cookie here, and take the user from it.
         registration = REGISTRY.register(session.getRequestParameterMap().get("user").get(0), this);
+
         // After the join, every push to the user or to the room finds this socket.
         REGISTRY.join(registration, room).whenCompleteAsync((isJoined, error) -> {
             try {
@@ -99,9 +100,11 @@ public final class Chat implements Client {
         tomcat.setBaseDir("target/tomcat");
         tomcat.setPort(listen.getPort());
         tomcat.getConnector().setProperty("address", listen.getHost());
+
         Context context = tomcat.addContext("", null);
         context.addServletContainerInitializer(new WsSci(), Set.of(Chat.class));
         Tomcat.addServlet(context, "default", new DefaultServlet()).addMapping("/");
+
         Runtime.getRuntime().addShutdownHook(new Thread(REGISTRY::close));
         tomcat.start();
         System.out.println("ws://" + listen.getHost() + ":" + tomcat.getConnector().getLocalPort() + "/");
