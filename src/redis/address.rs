@@ -78,20 +78,19 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let (scheme, rest) = text.split_once("://").unwrap_or((
-            if text.starts_with('/') {
-                "unix"
-            } else {
-                "redis"
-            },
-            text,
-        ));
+        let implied_scheme = if text.starts_with('/') {
+            "unix"
+        } else {
+            "redis"
+        };
+        let (scheme, rest) = text.split_once("://").unwrap_or((implied_scheme, text));
         let shown = without_secrets(&format!("{scheme}://{rest}"));
         let scheme = scheme
             .to_ascii_lowercase()
             .replace("valkey", "redis")
             .replace('-', "+");
         let is_encrypted = scheme.starts_with("rediss");
+
         // The parser refuses encrypted URLs, because this process encrypts the connection.
         let parsed = match &*scheme {
             _ if rest.contains('#') => Err(String::from(
@@ -113,6 +112,7 @@ impl FromStr for Address {
             }
             _ => format!("{shown}: {why}; {FORMS}"),
         })?;
+
         Ok(Self {
             location,
             is_encrypted,
@@ -124,15 +124,13 @@ impl FromStr for Address {
 
 fn single(url: &str) -> Result<(Location, RedisConnectionInfo), String> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    if HostListUrl::of(rest.split_once('?').map_or(rest, |(start, _)| start))
-        .hosts
-        .len()
-        > 1
-    {
+    let without_query = rest.split_once('?').map_or(rest, |(start, _)| start);
+    if HostListUrl::of(without_query).hosts.len() > 1 {
         return Err(String::from(
             "several hosts need redis+sentinel:// or redis+cluster://",
         ));
     }
+
     let info: ConnectionInfo = url
         .into_connection_info()
         .map_err(|error| error.to_string())?;
@@ -164,14 +162,16 @@ impl<'a> HostListUrl<'a> {
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-        let (mut hosts, mut parameters): (Vec<_>, _) =
-            (hosts.split(',').map(str::to_owned).collect(), Vec::new());
+
+        let mut hosts: Vec<_> = hosts.split(',').map(str::to_owned).collect();
+        let mut parameters = Vec::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=').unwrap_or((pair, "")) {
                 ("addr", host) => hosts.push(decoded(host)),
                 (name, value) => parameters.push((name, decoded(value))),
             }
         }
+
         Self {
             credentials,
             hosts,
@@ -208,11 +208,10 @@ fn decoded(text: &str) -> String {
 
 fn behind_sentinels(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
     let url = HostListUrl::of(rest);
-    let (hosts, mut master, mut settings) = (
-        url.hosts(SENTINEL_PORT)?,
-        None,
-        RedisConnectionInfo::default(),
-    );
+    let hosts = url.hosts(SENTINEL_PORT)?;
+
+    let mut master = None;
+    let mut settings = RedisConnectionInfo::default();
     for (name, value) in &url.parameters {
         match *name {
             "sentinel_username" | "sentinel_user" => settings = settings.set_username(value),
@@ -225,12 +224,15 @@ fn behind_sentinels(rest: &str) -> Result<(Location, RedisConnectionInfo), Strin
             }
         }
     }
+
+    // Unless a parameter names the master, the path is MASTER/DATABASE.
     let (first, second) = url.path.split_once('/').unwrap_or((url.path, ""));
     let (master, database) =
         master.map_or_else(|| (decoded(first), second), |master| (master, url.path));
     if master.is_empty() {
         return Err(String::from("it names no master"));
     }
+
     Ok((
         Location::Sentinels(Box::new(Sentinels {
             hosts,
@@ -246,6 +248,7 @@ fn cluster(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
     if !url.parameters.is_empty() {
         return Err(String::from("its only parameter is addr"));
     }
+
     Ok((
         Location::Cluster(url.hosts(SERVER_PORT)?),
         url.settings(url.path)?,

@@ -44,12 +44,15 @@ impl Connection {
             .limit(setup)
             .await
             .map_err(late)??;
-        let (mut tasks, closed) = (JoinSet::new(), CancellationToken::new());
+
+        let mut tasks = JoinSet::new();
+        let closed = CancellationToken::new();
         let end = closed.clone();
         tasks.spawn(async move {
             end.run_until_cancelled(driver).await;
             end.cancel();
         });
+
         Ok(Self {
             commands,
             closed,

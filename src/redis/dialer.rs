@@ -7,7 +7,7 @@ use std::sync::Arc;
 use redis::RedisResult;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::connect_encrypted;
-use switchboard_runtime::net::tls::Certificate;
+use switchboard_runtime::net::tls::{Certificate, CertificateError};
 use tokio_util::either::Either;
 
 use crate::{Address, Host, Location, SentinelClient};
@@ -19,8 +19,24 @@ pub type Transport = Either<net::Stream, net::LocalStream>;
 #[derive(Clone)]
 pub struct Dialer {
     address: Arc<Address>,
-    /// Files with the certificate of this client, and with its key.
-    identity: Option<Arc<(PathBuf, PathBuf)>>,
+    identity: Option<Arc<IdentityFiles>>,
+}
+
+/// Files with the certificate of this client, and with its key.
+struct IdentityFiles {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+/// Reason why a dialer can't present a certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientCertificateError {
+    /// The connections to this URL are not encrypted.
+    #[error("{0} is not encrypted; a certificate needs rediss://")]
+    NotEncrypted(String),
+    /// The files can't be used.
+    #[error(transparent)]
+    Files(#[from] CertificateError),
 }
 
 impl fmt::Debug for Dialer {
@@ -53,15 +69,18 @@ impl Dialer {
     ///
     /// # Errors
     /// When the files can't be used, or the connection is not encrypted.
-    pub fn with_certificate(self, certificate: PathBuf, key: PathBuf) -> Result<Self, String> {
+    pub fn with_certificate(
+        self,
+        certificate: PathBuf,
+        key: PathBuf,
+    ) -> Result<Self, ClientCertificateError> {
         if !self.address.is_encrypted {
-            return Err(format!(
-                "{self} is not encrypted; a certificate needs rediss://"
-            ));
+            return Err(ClientCertificateError::NotEncrypted(self.to_string()));
         }
-        Certificate::read(&certificate, &key).map_err(|error| error.to_string())?;
+        Certificate::read(&certificate, &key)?;
+
         Ok(Self {
-            identity: Some(Arc::new((certificate, key))),
+            identity: Some(Arc::new(IdentityFiles { certificate, key })),
             ..self
         })
     }
@@ -92,10 +111,11 @@ impl Dialer {
         if !self.address.is_encrypted {
             return Ok(Either::Left(net::connect(&host.address()).await?));
         }
+
         let identity = self
             .identity
             .as_deref()
-            .map(|(certificate, key)| Certificate::read(certificate, key));
+            .map(|files| Certificate::read(&files.certificate, &files.key));
         let identity = identity.transpose().map_err(std::io::Error::other)?;
         Ok(Either::Left(
             connect_encrypted(&host.address(), &host.name, identity.as_ref()).await?,

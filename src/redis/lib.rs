@@ -11,5 +11,5 @@ mod sentinel;
 
 pub use address::{Address, Host, Location, Sentinels};
 pub use connection::{Connection, late};
-pub use dialer::{Dialer, Transport};
+pub use dialer::{ClientCertificateError, Dialer, Transport};
 pub use sentinel::SentinelClient;

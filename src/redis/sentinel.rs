@@ -50,18 +50,21 @@ impl<'a> SentinelClient<'a> {
         for (host, open) in self.sentinels.hosts.iter().zip(&mut self.connections) {
             answers.push(ask(self.dialer, self.sentinels, host, open));
         }
+
         let mut latest = loop {
             let answer = answers.next().await.expect("an address has a Sentinel");
             if answer.is_ok() || answers.is_empty() {
                 break answer?;
             }
         };
+
         let deadline = Deadline::after(OTHERS_WAIT);
         while let Ok(Some(answer)) = deadline.limit(answers.next()).await {
-            latest = answer
-                .ok()
-                .filter(|view| view.epoch > latest.epoch)
-                .unwrap_or(latest);
+            if let Ok(view) = answer
+                && view.epoch > latest.epoch
+            {
+                latest = view;
+            }
         }
         Ok(latest.host)
     }
@@ -84,6 +87,7 @@ async fn ask(
             .await?
         }
     };
+
     // Only the second answer has the new address while the replicas are still being reconfigured.
     let mut questions = pipe();
     questions.cmd("SENTINEL").arg("MASTER").arg(&all.master);
@@ -93,6 +97,7 @@ async fn ask(
         .arg(&all.master);
     let mut answers = connection.send_together(&questions).await?.into_iter();
     *open = Some(connection);
+
     let epoch = answers.next().and_then(epoch_of).unwrap_or(0);
     let address = Option::<(String, u16)>::from_redis_value(
         answers.next().unwrap_or(Value::Nil).extract_error()?,
