@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_secs(2);
 
 /// Keeps the gauges up to date. They begin with the first message rule. After the removal of the
 /// last one no push needs the store, and no state is shown.
-pub(crate) async fn keep<F>(
+pub(crate) async fn keep_updated<F>(
     process: Arc<str>,
     engine: &'static str,
     view: Arc<dyn View>,
@@ -39,6 +39,7 @@ pub(crate) async fn keep<F>(
         } else if std::mem::take(&mut is_shown) {
             show(&process, engine, None, None);
         }
+
         sleep(random::jittered(EVERY, 0.2)).await;
     }
 }

@@ -6,6 +6,7 @@
 
 pub mod embedded;
 mod gauges;
+mod generation;
 mod operation_metrics;
 pub mod redis;
 mod selected;

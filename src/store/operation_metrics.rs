@@ -11,7 +11,11 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(crate) struct OperationMetrics {
     operation: &'static str,
-    results: [Counter; 5],
+    ok: Counter,
+    key_reused: Counter,
+    unavailable: Counter,
+    unknown: Counter,
+    full: Counter,
     duration: Histogram,
     failures: LogThrottle,
 }
@@ -19,14 +23,24 @@ pub(crate) struct OperationMetrics {
 impl OperationMetrics {
     pub(crate) fn new(process: &Arc<str>, operation: &'static str) -> Self {
         let process = || Arc::clone(process);
-        let results = ["ok", "key_reused", "unavailable", "unknown", "full"].map(|result| {
-            counter!("switchboard_store_requests_total", "process" => process(), "operation" => operation, "result" => result)
-        });
-        let duration = histogram!("switchboard_store_request_duration_seconds", "process" => process(), "operation" => operation);
+        let requests = |result: &'static str| {
+            counter!(
+                "switchboard_store_requests_total",
+                "process" => process(), "operation" => operation, "result" => result
+            )
+        };
+
         Self {
             operation,
-            results,
-            duration,
+            ok: requests("ok"),
+            key_reused: requests("key_reused"),
+            unavailable: requests("unavailable"),
+            unknown: requests("unknown"),
+            full: requests("full"),
+            duration: histogram!(
+                "switchboard_store_request_duration_seconds",
+                "process" => process(), "operation" => operation
+            ),
             failures: LogThrottle::default(),
         }
     }
@@ -34,21 +48,26 @@ impl OperationMetrics {
     /// Records a call with its results: one, or one for each appended message.
     pub(crate) fn record<T>(&self, began: Instant, results: &[Result<T, StoreError>]) {
         self.duration.record(began.elapsed());
-        results
-            .iter()
-            .for_each(|result| self.count(result.as_ref().err()));
+        for result in results {
+            self.count(result.as_ref().err());
+        }
     }
 
     fn count(&self, error: Option<&StoreError>) {
-        let (result, why) = match error {
-            None => (0, None),
-            Some(StoreError::KeyReused) => (1, None),
-            Some(StoreError::Unavailable(why) | StoreError::Paused(why)) => (2, Some(why)),
-            Some(StoreError::Unknown(why)) => (3, Some(why)),
-            Some(StoreError::Full(why)) => (4, Some(why)),
+        let (counter, why) = match error {
+            None => (&self.ok, None),
+            Some(StoreError::KeyReused) => (&self.key_reused, None),
+            Some(StoreError::Unavailable(why) | StoreError::Paused(why)) => {
+                (&self.unavailable, Some(why))
+            }
+            Some(StoreError::Unknown(why)) => (&self.unknown, Some(why)),
+            Some(StoreError::Full(why)) => (&self.full, Some(why)),
         };
-        self.results[result].increment(1);
-        if let Some(why) = why.filter(|_| self.failures.is_due()) {
+        counter.increment(1);
+
+        if let Some(why) = why
+            && self.failures.is_due()
+        {
             tracing::warn!(operation = self.operation, %why, "requests to the message store fail");
         }
     }

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::embedded::{ClusterChoice, EmbeddedClient, Host};
 use crate::gauges;
+use crate::generation::{prefix, rename};
 use crate::operation_metrics::OperationMetrics;
 use crate::redis::{RedisAddress, RedisStore};
 
@@ -77,13 +78,18 @@ impl SelectedStore {
             directory,
             node,
         } = user;
-        let (routes, hello) = (directory.routes().clone(), directory.hello(Purpose::Ask));
+        let routes = directory.routes().clone();
+        let hello = directory.hello(Purpose::Ask);
         let choice = Arc::new(ClusterChoice { view, directory });
-        let (mut tasks, mut embedded) = (JoinSet::new(), None);
+
+        let mut tasks = JoinSet::new();
+        let mut embedded = None;
         let engine: Arc<dyn MessageStore> = match selected {
             StoreEngine::Embedded => {
                 let client = EmbeddedClient::new(Arc::clone(&choice) as _, routes, hello, node);
-                Arc::<EmbeddedClient>::clone(embedded.insert(Arc::new(client)))
+                let client = Arc::new(client);
+                embedded = Some(Arc::clone(&client));
+                client
             }
             StoreEngine::Redis(address) => {
                 let view = Arc::clone(&choice.view);
@@ -98,24 +104,25 @@ impl SelectedStore {
                 store
             }
         };
-        let [appends, reads, deletes] =
-            ["append", "read", "delete"].map(|name| OperationMetrics::new(&process, name));
-        let (is_external, asked, view) = (
-            selected.is_external(),
-            Arc::clone(&engine),
-            Arc::clone(&choice.view),
-        );
+
+        let is_external = selected.is_external();
+        let asked = Arc::clone(&engine);
+        let view = Arc::clone(&choice.view);
         let name = if is_external { "redis" } else { "embedded" };
-        tasks.spawn(gauges::keep(process, name, Arc::clone(&view), move || {
-            usage(Arc::clone(&asked), view.store_choice(), is_external)
-        }));
+        tasks.spawn(gauges::keep_updated(
+            Arc::clone(&process),
+            name,
+            Arc::clone(&view),
+            move || usage(Arc::clone(&asked), view.store_choice(), is_external),
+        ));
+
         Self {
             engine,
             embedded,
             choice,
-            appends,
-            reads,
-            deletes,
+            appends: OperationMetrics::new(&process, "append"),
+            reads: OperationMetrics::new(&process, "read"),
+            deletes: OperationMetrics::new(&process, "delete"),
             _tasks: tasks,
         }
     }
@@ -126,6 +133,7 @@ impl SelectedStore {
     /// If that node does not answer, pauses, or runs an earlier release.
     pub async fn copy(&self, request: CopyRequest) -> Result<CopyState, StoreError> {
         self.generation()?;
+
         let of_redis =
             || StoreError::Unavailable(String::from("the cluster keeps its messages in Redis"));
         self.embedded
@@ -177,43 +185,22 @@ async fn usage(
     is_external: bool,
 ) -> Result<Option<Usage>, StoreError> {
     generation(choice, is_external)?;
-    engine.usage().await.map_err(|error| match (error, choice.filter(|_| !is_external)) {
-        (StoreError::Unavailable(why) | StoreError::Unknown(why), Some(StoreChoice { node, .. })) => {
-            StoreError::Unavailable(format!(
-                "{why}; start node {node}, or look at its log and at the network to it. Only if its disk is lost, \
+
+    let why = match engine.usage().await {
+        Err(StoreError::Unavailable(why) | StoreError::Unknown(why)) => why,
+        result => return result,
+    };
+
+    let with_remedy = match choice {
+        Some(StoreChoice { node, .. }) if !is_external => format!(
+            "{why}; start node {node}, or look at its log and at the network to it. Only if its disk is lost, \
                  `switchboard members remove {node}` lets another node begin an empty store"
-            ))
-        }
-        (StoreError::Unavailable(why) | StoreError::Unknown(why), None) => StoreError::Unavailable(format!(
+        ),
+        _ => format!(
             "{why}; look at that server, at the network to it, and at --message-store of this process"
-        )),
-        (error, _) => error,
-    })
-}
-
-/// Gives a stream its name in a generation. A store that is chosen again has missed messages, so
-/// its earlier streams must not go on.
-fn rename(stream: &mut Stream, generation: u32) {
-    if generation > 0 {
-        stream.key = (prefix(generation) + &stream.key).into();
-    }
-}
-
-/// Start of the keys of a generation.
-pub(crate) fn prefix(generation: u32) -> String {
-    if generation > 0 {
-        format!("g{generation}/")
-    } else {
-        String::new()
-    }
-}
-
-/// Generation of a key in a store, and the key before [`rename`].
-pub(crate) fn split_generation(key: &str) -> (u32, &str) {
-    let parts = key.strip_prefix('g').and_then(|rest| rest.split_once('/'));
-    parts
-        .and_then(|(number, rest)| Some((number.parse().ok()?, rest)))
-        .unwrap_or((0, key))
+        ),
+    };
+    Err(StoreError::Unavailable(with_remedy))
 }
 
 impl MessageStore for SelectedStore {
@@ -222,13 +209,14 @@ impl MessageStore for SelectedStore {
             let began = Instant::now();
             let results = match self.generation() {
                 Ok(generation) => {
-                    appends
-                        .iter_mut()
-                        .for_each(|append| rename(&mut append.stream, generation));
+                    for append in &mut appends {
+                        rename(&mut append.stream, generation);
+                    }
                     self.engine.append(appends).await
                 }
                 Err(error) => vec![Err(error); appends.len()],
             };
+
             self.appends.record(began, &results);
             results
         })
@@ -237,13 +225,14 @@ impl MessageStore for SelectedStore {
     fn read(&self, mut read: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
         Box::pin(async move {
             let began = Instant::now();
-            let result = match self
-                .generation()
-                .map(|generation| rename(&mut read.stream, generation))
-            {
-                Ok(()) => self.engine.read(read).await,
+            let result = match self.generation() {
+                Ok(generation) => {
+                    rename(&mut read.stream, generation);
+                    self.engine.read(read).await
+                }
                 Err(error) => Err(error),
             };
+
             self.reads.record(began, std::slice::from_ref(&result));
             result
         })
@@ -261,10 +250,11 @@ impl MessageStore for SelectedStore {
                 mut largest,
                 next,
             } = self.engine.survey(query).await?;
+
             let bare = |key: &str| key.strip_prefix(&prefix).unwrap_or(key).to_owned();
-            largest
-                .iter_mut()
-                .for_each(|stream| stream.key = bare(&stream.key));
+            for stream in &mut largest {
+                stream.key = bare(&stream.key);
+            }
             Ok(Survey {
                 apps: apps
                     .into_iter()
@@ -283,6 +273,7 @@ impl MessageStore for SelectedStore {
                     "the cluster has begun another message store",
                 )));
             }
+
             self.engine.export(export).await
         })
     }
@@ -290,9 +281,9 @@ impl MessageStore for SelectedStore {
     fn import(&self, mut imports: Vec<Import>) -> BoxFuture<'_, Result<ImportCounts, StoreError>> {
         Box::pin(async move {
             let generation = self.generation()?;
-            imports
-                .iter_mut()
-                .for_each(|import| rename(&mut import.stream, generation));
+            for import in &mut imports {
+                rename(&mut import.stream, generation);
+            }
             self.engine.import(imports).await
         })
     }
@@ -300,13 +291,14 @@ impl MessageStore for SelectedStore {
     fn delete(&self, mut stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
             let began = Instant::now();
-            let result = match self
-                .generation()
-                .map(|generation| rename(&mut stream, generation))
-            {
-                Ok(()) => self.engine.delete(stream).await,
+            let result = match self.generation() {
+                Ok(generation) => {
+                    rename(&mut stream, generation);
+                    self.engine.delete(stream).await
+                }
                 Err(error) => Err(error),
             };
+
             self.deletes.record(began, std::slice::from_ref(&result));
             result
         })

@@ -1,4 +1,4 @@
-//! Requests of a process to the embedded store: directly on the chosen node, over a stream
+//! Requests of a process to the embedded store: directly on the chosen node, over a peer link
 //! elsewhere, and again after a pause.
 
 use std::sync::Arc;
@@ -50,19 +50,25 @@ pub(super) struct Caller {
     /// Store of this process, if it is a node.
     local: Option<Arc<Host>>,
     connection: Connection,
-    /// Latest checkpoint, with the generation of the store that it came from.
-    seen: Lock<Option<(u32, Checkpoint)>>,
+    seen: Lock<Option<SeenCheckpoint>>,
     pauses: Pauses,
     waiting: Semaphore,
     /// Set when this process has asked for a stop that was announced before its start.
     has_asked: OnceCell<()>,
 }
 
+/// Latest checkpoint, with the generation of the store that it came from.
+#[derive(Debug, Clone, Copy)]
+struct SeenCheckpoint {
+    generation: u32,
+    checkpoint: Checkpoint,
+}
+
 fn unavailable(why: &str) -> StoreError {
     StoreError::Unavailable(why.to_owned())
 }
 
-fn silence(node: u64) -> StoreError {
+fn no_answer(node: u64) -> StoreError {
     StoreError::Unknown(format!(
         "node {node} has the message store, and did not answer"
     ))
@@ -76,15 +82,14 @@ impl Caller {
         local: Option<Arc<Host>>,
     ) -> Self {
         let connection = Connection::new(routes, hello, Arc::clone(&placement));
-        let (seen, pauses, has_asked) = Default::default();
         Self {
             placement,
             local,
             connection,
-            seen,
-            pauses,
+            seen: Lock::default(),
+            pauses: Pauses::default(),
             waiting: Semaphore::new(WAITING_BYTES),
-            has_asked,
+            has_asked: OnceCell::new(),
         }
     }
 
@@ -97,14 +102,13 @@ impl Caller {
                 Some(choice) => self.check(choice).await,
                 None => starting.has_passed(),
             };
-            let interval = random::jittered(
-                if is_settled {
-                    CHECK_EVERY
-                } else {
-                    RECONNECT_EVERY
-                },
-                0.2,
-            );
+
+            let interval = if is_settled {
+                CHECK_EVERY
+            } else {
+                RECONNECT_EVERY
+            };
+            let interval = random::jittered(interval, 0.2);
             sleep(PAUSE_CHECK_EVERY).await;
             let _ = Deadline::after(interval - PAUSE_CHECK_EVERY)
                 .limit(self.pauses.begun())
@@ -114,13 +118,14 @@ impl Caller {
 
     /// Returns whether the node was reached.
     async fn check(&self, choice: StoreChoice) -> bool {
-        // A new stream replaces the one with the notice.
-        self.read_notice(choice);
+        // A new link replaces the one with the notice.
+        self.read_stop_notice(choice);
         if self.host(choice).is_none() && self.connection.connect(choice.node).await.is_err() {
             self.look_for_stop(choice).await;
             self.connection.refresh_address(choice.node).await;
             return false;
         }
+
         // Callers report the failures of the store.
         let _ = self
             .attempt(StoreOperation::Check, Deadline::after(CALL_WITHIN))
@@ -143,29 +148,31 @@ impl Caller {
 
     pub(super) fn planned_stop(&self) -> Option<PlannedStop> {
         let choice = self.placement.choice()?;
-        self.read_notice(choice);
-        let (at, incarnation) = self.pauses.stop()?;
+        self.read_stop_notice(choice);
+
+        let stop = self.pauses.stop()?;
         Some(PlannedStop {
             node: choice.node,
-            age_ms: clock::millis(at.elapsed()),
-            incarnation,
+            age_ms: clock::millis(stop.at.elapsed()),
+            incarnation: stop.incarnation,
         })
     }
 
-    fn read_notice(&self, choice: StoreChoice) {
+    fn read_stop_notice(&self, choice: StoreChoice) {
         if let Some(at) = self.connection.stopped_at(choice.node) {
-            self.pauses.note_stop(
-                choice.generation,
-                at,
-                self.seen_in(choice)
-                    .map(|checkpoint| checkpoint.incarnation),
-            );
+            self.note_stop(choice, at);
         }
+    }
+
+    fn note_stop(&self, choice: StoreChoice, at: Instant) {
+        let incarnation = self.seen_in(choice).map(|seen| seen.incarnation);
+        self.pauses.note_stop(choice.generation, at, incarnation);
     }
 
     /// Begins a pause if a node that is out of reach has announced its stop.
     async fn look_for_stop(&self, choice: StoreChoice) {
-        self.read_notice(choice);
+        self.read_stop_notice(choice);
+
         let ask = async || {
             let stop = self
                 .placement
@@ -191,7 +198,9 @@ impl Caller {
         deadline: &mut Deadline,
     ) -> Result<StoreOutcome, StoreError> {
         let generation = || self.placement.choice().map(|choice| choice.generation);
-        let (first, patience) = (generation(), Deadline::after(PAUSE_MAX));
+        let first_generation = generation();
+        let patience = Deadline::after(PAUSE_MAX);
+
         loop {
             if self.pauses.current().is_some() {
                 let bytes = if matches!(operation, StoreOperation::Append(_)) {
@@ -202,15 +211,18 @@ impl Caller {
                 let permit = self.waiting.try_acquire_many(bytes);
                 let _permit = permit
                     .map_err(|_| unavailable("too many messages wait for the message store"))?;
+
                 let _ = patience.limit(self.pauses.over()).await;
                 *deadline = Deadline::after(CALL_WITHIN);
+
                 // The keys of the request belong to the former store.
-                if generation() != first {
+                if generation() != first_generation {
                     return Err(unavailable(
                         "the cluster has begun another message store; try again",
                     ));
                 }
             }
+
             match self.attempt(operation.clone(), *deadline).await {
                 Err(StoreError::Paused(why))
                     if self.pauses.is_overdue() || patience.has_passed() =>
@@ -238,6 +250,7 @@ impl Caller {
                 "the message store is too slow for this many messages",
             ));
         }
+
         let has_checkpoint = !matches!(
             operation,
             StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. }
@@ -253,27 +266,32 @@ impl Caller {
                 deadline
                     .limit(answer)
                     .await
-                    .map_err(|_| silence(choice.node))?
+                    .map_err(|_| no_answer(choice.node))?
             }
             None => self.exchange(choice, operation, deadline).await?,
         };
+
         match &answer {
             Err(StoreError::Paused(_)) => self.pauses.note_refusal(choice.generation),
             _ if has_checkpoint => {
                 self.pauses.end();
                 // The answer may be the last one before a notice.
-                self.read_notice(choice);
+                self.read_stop_notice(choice);
             }
             _ => {}
         }
+
         let (outcome, checkpoint) = answer?;
         let mut seen = self.seen.lock();
-        if has_checkpoint
-            && seen.is_none_or(|(_, seen)| {
-                seen.incarnation != checkpoint.incarnation || seen.commit < checkpoint.commit
-            })
-        {
-            *seen = Some((choice.generation, checkpoint));
+        let is_newer = |known: SeenCheckpoint| {
+            known.checkpoint.incarnation != checkpoint.incarnation
+                || known.checkpoint.commit < checkpoint.commit
+        };
+        if has_checkpoint && seen.is_none_or(is_newer) {
+            *seen = Some(SeenCheckpoint {
+                generation: choice.generation,
+                checkpoint,
+            });
         }
         Ok(outcome)
     }
@@ -286,13 +304,14 @@ impl Caller {
         deadline: Deadline,
     ) -> Result<Answer, StoreError> {
         let node = choice.node;
-        // A node that stops still accepts streams, and may end before it has refused a request.
-        self.read_notice(choice);
+        // A node that stops still accepts links, and may end before it has refused a request.
+        self.read_stop_notice(choice);
         if self.pauses.stop().is_some() && !matches!(operation, StoreOperation::Check) {
             return Err(StoreError::Paused(format!(
                 "node {node} has the message store, and restarts"
             )));
         }
+
         let why = match deadline.limit(self.connection.calls(node)).await {
             Ok(Ok(calls)) => {
                 let earlier = || {
@@ -303,41 +322,35 @@ impl Caller {
                 let operation = operation
                     .sent(calls.version())
                     .ok_or_else(|| StoreError::Unavailable(earlier()))?;
+
                 let seen = self.seen_in(choice);
                 let answer = async {
-                    calls
-                        .answer(
-                            calls
-                                .send(|id| StoreRequest {
-                                    id,
-                                    seen,
-                                    operation,
-                                })
-                                .await,
-                            CALL_WITHIN,
-                        )
-                        .await
+                    let sent = calls
+                        .send(|id| StoreRequest {
+                            id,
+                            seen,
+                            operation,
+                        })
+                        .await;
+                    calls.answer(sent, CALL_WITHIN).await
                 };
                 match (deadline.limit(answer).await, calls.farewell()) {
                     (Ok(Ok(response)), _) => return Ok(response.result),
                     // After the deadline, the answer may have come before the notice and unseen.
                     (Ok(Err(_)), Some(at)) if !deadline.has_passed() => {
-                        self.pauses.note_stop(
-                            choice.generation,
-                            at,
-                            self.seen_in(choice)
-                                .map(|checkpoint| checkpoint.incarnation),
-                        );
+                        self.note_stop(choice, at);
                         String::from("stops")
                     }
-                    _ => return Err(silence(node)),
+                    _ => return Err(no_answer(node)),
                 }
             }
             Ok(Err(why)) => format!("can't be reached: {why}"),
             Err(_) => String::from("does not answer"),
         };
+
         let _ = deadline.limit(Box::pin(self.look_for_stop(choice))).await;
         let why = format!("node {node} has the message store, and {why}");
+
         // A node that has handed the store over may end before this process has seen the move.
         let has_moved = self
             .placement
@@ -353,7 +366,7 @@ impl Caller {
     fn seen_in(&self, choice: StoreChoice) -> Option<Checkpoint> {
         self.seen
             .lock()
-            .filter(|(generation, _)| *generation == choice.generation)
-            .map(|(_, checkpoint)| checkpoint)
+            .filter(|seen| seen.generation == choice.generation)
+            .map(|seen| seen.checkpoint)
     }
 }

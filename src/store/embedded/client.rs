@@ -47,6 +47,7 @@ impl EmbeddedClient {
         let caller = Arc::new(Caller::new(placement, routes, hello, local));
         let mut checks = JoinSet::new();
         checks.spawn(Arc::clone(&caller).keep_checking());
+
         Self {
             caller,
             _checks: checks,
@@ -91,6 +92,7 @@ impl EmbeddedClient {
             );
             return vec![Err(StoreError::Full(why)); count];
         }
+
         match self
             .caller
             .call(StoreOperation::Append(appends), deadline)
@@ -130,6 +132,7 @@ impl EmbeddedClient {
     }
 }
 
+/// Error for any result but the expected outcome.
 fn failure(result: Result<StoreOutcome, StoreError>) -> StoreError {
     result.err().unwrap_or_else(|| {
         StoreError::Unknown(String::from("the message store answered another request"))
@@ -141,7 +144,9 @@ fn requests(appends: Vec<Append>) -> Vec<Vec<Append>> {
     if appends.iter().map(append_weight).sum::<usize>() <= REQUEST_BYTES_MAX {
         return vec![appends];
     }
-    let (mut requests, mut bytes) = (Vec::<Vec<Append>>::new(), 0);
+
+    let mut requests = Vec::<Vec<Append>>::new();
+    let mut bytes = 0;
     for append in appends {
         bytes += append_weight(&append);
         match requests.last_mut() {
@@ -158,10 +163,8 @@ fn requests(appends: Vec<Append>) -> Vec<Vec<Append>> {
 impl MessageStore for EmbeddedClient {
     fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
         Box::pin(async move {
-            let (mut deadline, mut results) = (
-                Deadline::after(CALL_WITHIN),
-                Vec::with_capacity(appends.len()),
-            );
+            let mut deadline = Deadline::after(CALL_WITHIN);
+            let mut results = Vec::with_capacity(appends.len());
             for request in requests(appends) {
                 results.append(&mut self.append_some(request, &mut deadline).await);
             }
@@ -204,6 +207,7 @@ impl MessageStore for EmbeddedClient {
                     "a block of the backup is larger than any store writes",
                 )));
             }
+
             match self.call(StoreOperation::Import(imports)).await {
                 Ok(StoreOutcome::Imported(counts)) => Ok(counts),
                 other => Err(failure(other)),
@@ -247,13 +251,11 @@ impl MessageStore for EmbeddedClient {
         stopped: u64,
     ) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
         Box::pin(async move {
-            match self
-                .call(StoreOperation::FirstAppend {
-                    key: stream.key,
-                    after: stopped,
-                })
-                .await
-            {
+            let operation = StoreOperation::FirstAppend {
+                key: stream.key,
+                after: stopped,
+            };
+            match self.call(operation).await {
                 Ok(StoreOutcome::FirstAppend(first)) => Ok(first),
                 other => Err(failure(other)),
             }

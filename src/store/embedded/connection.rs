@@ -1,4 +1,4 @@
-//! Stream to the embedded store of a node. All callers share the attempts to open it.
+//! Peer link to the embedded store of a node. All callers share the attempts to open it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use switchboard_wire::store_link::{StoreOperation, StoreOutcome, StoreRequest, S
 use switchboard_wire::versions::{STORE_MOVES, STORED_MESSAGES};
 use tokio::time::{Instant, sleep_until};
 
+use super::error::{LinkError, LookupError};
 use super::placement::Placement;
 
 /// Longest wait for the connection and the answer to its hello.
@@ -24,11 +25,9 @@ const SLOW_FAILURE: Duration = Duration::from_millis(500);
 /// Shortest time between two lookups of an address that fails.
 const LOOKUP_EVERY: Duration = Duration::from_secs(2);
 
-const EARLIER_RELEASE: &str = "it runs an earlier release; upgrade it";
-
 pub(super) type Calls = Arc<RequestLink<StoreResponse>>;
 
-/// Stream to the chosen node.
+/// Peer link to the chosen node.
 #[derive(Debug)]
 pub(super) struct Connection {
     routes: Routes,
@@ -45,17 +44,23 @@ struct NodeLink {
     node: u64,
     /// Name of the node in its hello and its certificate.
     name: String,
-    /// Peer address, and the time of the latest lookup.
-    address: Option<(String, Instant)>,
+    address: Option<KnownAddress>,
     stream: Option<PersistentLink<StoreResponse>>,
     failure: Option<FailedAttempt>,
+}
+
+#[derive(Debug, Clone)]
+struct KnownAddress {
+    peer: String,
+    /// Time of the latest lookup, also of one that failed.
+    looked_up: Instant,
 }
 
 #[derive(Debug, Clone)]
 struct FailedAttempt {
     began: Instant,
     is_slow: bool,
-    why: String,
+    error: Arc<LinkError>,
 }
 
 impl NodeLink {
@@ -65,6 +70,28 @@ impl NodeLink {
             .calls()
             .filter(|calls| calls.name() == self.name)
             .cloned()
+    }
+
+    /// Open link, or else the latest attempt if that has failed.
+    fn calls_or_failure(&mut self) -> Result<Calls, Option<FailedAttempt>> {
+        self.calls().ok_or_else(|| self.failure.clone())
+    }
+
+    /// Keeps a new link if it leads to the store.
+    fn accept(&mut self, mut stream: PersistentLink<StoreResponse>) -> Result<Calls, LinkError> {
+        let calls = stream.calls().cloned().ok_or(LinkError::Closed)?;
+        if calls.name() != self.name {
+            return Err(LinkError::OtherPeer {
+                name: calls.name().to_string(),
+                address: calls.address().to_string(),
+            });
+        }
+        if calls.version() < STORED_MESSAGES {
+            return Err(LinkError::EarlierRelease);
+        }
+
+        self.stream = Some(stream);
+        Ok(calls)
     }
 }
 
@@ -92,53 +119,52 @@ impl Connection {
         work(&mut state)
     }
 
-    /// Open stream, or the reason why there is none. A node that is frozen or cut off fails this
+    /// Open link, or the reason why there is none. A node that is frozen or cut off fails this
     /// call at once, until [`Self::connect`] reaches the node.
-    pub(super) async fn calls(&self, node: u64) -> Result<Calls, String> {
-        match self.with(node, |link| {
-            link.calls().ok_or_else(|| link.failure.clone())
-        }) {
+    pub(super) async fn calls(&self, node: u64) -> Result<Calls, Arc<LinkError>> {
+        match self.with(node, NodeLink::calls_or_failure) {
             Ok(calls) => Ok(calls),
-            Err(Some(FailedAttempt {
-                is_slow: true, why, ..
-            })) => Err(why),
+            Err(Some(failure)) if failure.is_slow => Err(failure.error),
             Err(_) => Box::pin(self.connect(node)).await,
         }
     }
 
-    /// Open stream, or the failure of an attempt that ended after this call began.
-    pub(super) async fn connect(&self, node: u64) -> Result<Calls, String> {
-        let (arrived, turn) = (Instant::now(), self.turn.try_lock());
+    /// Open link, or the failure of an attempt that ended after this call began.
+    pub(super) async fn connect(&self, node: u64) -> Result<Calls, Arc<LinkError>> {
+        let arrived = Instant::now();
+        let turn = self.turn.try_lock();
         let has_waited = turn.is_err();
         let _turn = match turn {
             Ok(turn) => turn,
             Err(_) => self.turn.lock().await,
         };
-        match self.with(node, |link| {
-            link.calls().ok_or_else(|| link.failure.clone())
-        }) {
+
+        match self.with(node, NodeLink::calls_or_failure) {
             Ok(calls) => return Ok(calls),
             Err(Some(failure)) if has_waited && (failure.is_slow || failure.began >= arrived) => {
-                return Err(failure.why);
+                return Err(failure.error);
             }
             Err(Some(failure)) => sleep_until(failure.began + ATTEMPT_INTERVAL).await,
             Err(None) => {}
         }
+
         let began = Instant::now();
         let opened = self.open(node).await;
         self.with(node, |link| {
-            let calls = opened.and_then(|stream| link.accept(stream));
+            let calls = opened
+                .and_then(|stream| link.accept(stream))
+                .map_err(Arc::new);
             let is_slow = began.elapsed() >= SLOW_FAILURE;
-            link.failure = calls.as_ref().err().map(|why| FailedAttempt {
+            link.failure = calls.as_ref().err().map(|error| FailedAttempt {
                 began,
                 is_slow,
-                why: why.clone(),
+                error: Arc::clone(error),
             });
             calls
         })
     }
 
-    /// Time at which the node has announced a stop, until a later stream is open.
+    /// Time at which the node has announced a stop, until a later link is open.
     pub(super) fn stopped_at(&self, node: u64) -> Option<Instant> {
         self.with(node, |link| link.stream.as_ref()?.farewell())
     }
@@ -149,11 +175,12 @@ impl Connection {
         node: u64,
         request: CopyRequest,
         within: Duration,
-    ) -> Result<CopyState, String> {
+    ) -> Result<CopyState, Arc<LinkError>> {
         let calls = self.calls(node).await?;
         if calls.version() < STORE_MOVES {
-            return Err(EARLIER_RELEASE.to_owned());
+            return Err(Arc::new(LinkError::EarlierRelease));
         }
+
         let sent = calls
             .send(|id| StoreRequest {
                 id,
@@ -161,59 +188,45 @@ impl Connection {
                 operation: StoreOperation::Copy(request),
             })
             .await;
-        match calls
-            .answer(sent, within)
-            .await
-            .map(|response| response.result)
-        {
+        let response = calls.answer(sent, within).await;
+        match response.map(|response| response.result) {
             Ok(Ok((StoreOutcome::Copy(state), _))) => Ok(state),
-            Ok(Err(error)) => Err(error.to_string()),
-            _ => Err(String::from("it does not answer")),
+            Ok(Err(error)) => Err(Arc::new(LinkError::Refused(error))),
+            _ => Err(Arc::new(LinkError::NoAnswer)),
         }
     }
 
-    async fn open(&self, node: u64) -> Result<PersistentLink<StoreResponse>, String> {
+    async fn open(&self, node: u64) -> Result<PersistentLink<StoreResponse>, LinkError> {
         let address = match self.with(node, |link| link.address.clone()) {
-            Some((address, _)) => address,
+            Some(known) => known.peer,
             None => self.look_up(node).await?,
         };
+
         let opened =
             PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
-        opened.map_err(|error| format!("{address}: {error}"))
+        opened.map_err(|source| LinkError::Connect { address, source })
     }
 
-    async fn look_up(&self, node: u64) -> Result<String, String> {
+    async fn look_up(&self, node: u64) -> Result<String, LookupError> {
         let found = self.placement.address(node).await;
         self.with(node, |link| {
-            let address = found.clone().ok().or_else(|| Some(link.address.take()?.0));
-            link.address = address.map(|address| (address, Instant::now()));
+            let peer = found
+                .clone()
+                .ok()
+                .or_else(|| Some(link.address.take()?.peer));
+            link.address = peer.map(|peer| KnownAddress {
+                peer,
+                looked_up: Instant::now(),
+            });
         });
         found
     }
 
     /// Finds a node that has moved. A failed lookup leaves the known address.
     pub(super) async fn refresh_address(&self, node: u64) {
-        if self.with(node, |link| {
-            link.address
-                .as_ref()
-                .is_some_and(|(_, at)| at.elapsed() >= LOOKUP_EVERY)
-        }) {
+        let is_old = |known: &KnownAddress| known.looked_up.elapsed() >= LOOKUP_EVERY;
+        if self.with(node, |link| link.address.as_ref().is_some_and(is_old)) {
             let _ = self.look_up(node).await;
         }
-    }
-}
-
-impl NodeLink {
-    /// Keeps a new stream if it leads to the store.
-    fn accept(&mut self, mut stream: PersistentLink<StoreResponse>) -> Result<Calls, String> {
-        let calls = stream.calls().cloned().ok_or("it has closed the stream")?;
-        if calls.name() != self.name {
-            return Err(format!("{} answers at {}", calls.name(), calls.address()));
-        }
-        if calls.version() < STORED_MESSAGES {
-            return Err(EARLIER_RELEASE.to_owned());
-        }
-        self.stream = Some(stream);
-        Ok(calls)
     }
 }

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use redb::{Database, Error, ReadableTable};
 use switchboard_wire::store_copy::CopyPiece;
 
-use super::file::{OpenError, open_database, stored_state};
+use super::error::FileError;
+use super::file::{open_database, stored_state};
 use super::folder::{self, INCOMING};
 use super::records::{FileState, Raw, STATE_KEY, TABLE, encode};
 
@@ -50,12 +51,12 @@ pub(super) struct OutgoingCopy {
 
 /// Records of the next piece.
 #[derive(Default)]
-struct Gathered {
+struct PieceBuilder {
     records: Vec<(Bytes, Option<Bytes>)>,
     bytes: usize,
 }
 
-impl Gathered {
+impl PieceBuilder {
     /// Adds a record unless the piece is full.
     fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
         self.bytes += key.len() + value.map_or(0, <[u8]>::len) + RECORD_BYTES;
@@ -72,13 +73,12 @@ impl Gathered {
 
 impl OutgoingCopy {
     pub(super) fn new(id: u64) -> Self {
-        let (pass, changed) = Default::default();
         Self {
             id,
             pieces: 0,
             stage: Stage::Scan(Vec::new()),
-            pass,
-            changed,
+            pass: BTreeSet::new(),
+            changed: BTreeSet::new(),
             needs_pause: false,
         }
     }
@@ -96,9 +96,10 @@ impl OutgoingCopy {
         &mut self,
         table: &impl ReadableTable<Raw, Raw>,
     ) -> Result<CopyPiece, Error> {
-        let mut piece = Gathered::default();
+        let mut piece = PieceBuilder::default();
         self.needs_pause |= self.changed.len() > CHANGED_MAX;
         let is_last = self.scan(table, &mut piece)? && self.catch_up(table, &mut piece)?;
+
         self.pieces += 1;
         Ok(CopyPiece {
             id: self.id,
@@ -112,11 +113,12 @@ impl OutgoingCopy {
     fn scan(
         &mut self,
         table: &impl ReadableTable<Raw, Raw>,
-        piece: &mut Gathered,
+        piece: &mut PieceBuilder,
     ) -> Result<bool, Error> {
         let Stage::Scan(last) = &self.stage else {
             return Ok(true);
         };
+
         let after: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Excluded(last), Bound::Unbounded);
         let mut is_complete = true;
         for found in table.range(after)? {
@@ -126,10 +128,11 @@ impl OutgoingCopy {
                 break;
             }
         }
-        let last = piece.records.last().filter(|_| !is_complete);
-        self.stage = last.map_or(Stage::Pass(usize::MAX), |(key, _)| {
-            Stage::Scan(key.to_vec())
-        });
+
+        self.stage = match piece.records.last() {
+            Some((key, _)) if !is_complete => Stage::Scan(key.to_vec()),
+            _ => Stage::Pass(usize::MAX),
+        };
         Ok(is_complete)
     }
 
@@ -137,7 +140,7 @@ impl OutgoingCopy {
     fn catch_up(
         &mut self,
         table: &impl ReadableTable<Raw, Raw>,
-        piece: &mut Gathered,
+        piece: &mut PieceBuilder,
     ) -> Result<bool, Error> {
         loop {
             while let Some(key) = self.pass.first() {
@@ -146,6 +149,7 @@ impl OutgoingCopy {
                 }
                 self.pass.pop_first();
             }
+
             let Stage::Pass(former) = self.stage else {
                 return Ok(true);
             };
@@ -153,9 +157,11 @@ impl OutgoingCopy {
             self.stage = Stage::Pass(self.pass.len());
             // Passes that hardly shrink would never end.
             self.needs_pause |= self.pass.len() > former / 4 * 3;
+
             if self.pass.is_empty() {
-                (self.stage, self.pass, self.needs_pause) =
-                    (Stage::State, [STATE_KEY.to_vec()].into(), true);
+                self.stage = Stage::State;
+                self.pass = [STATE_KEY.to_vec()].into();
+                self.needs_pause = true;
             }
         }
     }
@@ -183,14 +189,15 @@ impl IncomingCopy {
     }
 
     pub(super) fn is_next(&self, piece: &CopyPiece) -> bool {
-        (piece.id, piece.number) == (self.id, self.pieces)
+        piece.id == self.id && piece.number == self.pieces
     }
 
     /// Writes a piece and syncs it. Many small syncs delay the log on the same disk less than one
     /// large one.
-    pub(super) fn write(&mut self, piece: &CopyPiece) -> Result<(), OpenError> {
+    pub(super) fn write(&mut self, piece: &CopyPiece) -> Result<(), FileError> {
         self.commit(&piece.records)?;
         self.pieces += 1;
+
         if piece.is_last {
             let lacking = || Error::Corrupted(String::from("the copy has no state"));
             let state = stored_state(&self.database)?.ok_or_else(lacking)?;
@@ -210,10 +217,11 @@ impl IncomingCopy {
         let mut table = transaction.open_table(TABLE)?;
         for (key, value) in records {
             match value {
-                Some(value) => drop(table.insert(&**key, &**value)?),
-                None => drop(table.remove(&**key)?),
-            }
+                Some(value) => table.insert(&**key, &**value)?,
+                None => table.remove(&**key)?,
+            };
         }
+
         drop(table);
         Ok(transaction.commit()?)
     }

@@ -2,8 +2,8 @@
 //!
 //! The thread shares no lock with the log, so a stalled or failing file delays only this queue.
 
-use std::fmt;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::review::ConfirmedRules;
-use super::room::DiskSpace;
+use super::error::EngineError;
+use super::settings::EngineSettings;
 use super::streams::{ENTRY_OVERHEAD, PAGE_BYTES_MAX};
-use super::worker::{Answer, Job, Worker};
+use super::worker::{Answer, FileWorker, Job};
 
 /// Maximum weight of all waiting requests. Further callers wait for their turn.
 const QUEUE_BYTES: usize = 64 << 20;
@@ -34,32 +34,6 @@ const ITEM_BYTES: usize = 2 << 10;
 /// for the network.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_millis(2500);
 
-const ENDED: &str = "the message store has ended";
-
-/// Settings of the embedded store on a node.
-pub struct EngineSettings {
-    /// Folder of the file.
-    pub dir: PathBuf,
-    /// Place for that folder if a store arrives while it has one that was never handed over.
-    pub former_dir: PathBuf,
-    /// Maximum size of all records, in bytes.
-    pub size_max: u64,
-    /// Source of the free space. It must not block.
-    pub disk: Box<dyn Fn() -> DiskSpace + Send + Sync>,
-    /// Source of the rules, while the directory has chosen this node. It must not block.
-    pub rules: Box<dyn Fn() -> Option<ConfirmedRules> + Send + Sync>,
-    /// Label of metrics.
-    pub process: Arc<str>,
-}
-
-impl fmt::Debug for EngineSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EngineSettings")
-            .field("dir", &self.dir)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Embedded store of a node. Dropping it ends the thread, which then closes the file.
 #[derive(Debug)]
 pub struct Engine {
@@ -67,7 +41,7 @@ pub struct Engine {
     weight: Arc<Semaphore>,
     /// Start of the round that the thread is in.
     busy_since: Arc<Lock<Option<Instant>>>,
-    thread: OnceLock<Result<StoreThread, String>>,
+    thread: OnceLock<Result<StoreThread, Arc<io::Error>>>,
 }
 
 #[derive(Debug)]
@@ -81,7 +55,7 @@ struct StoreThread {
 enum Task {
     Request(Job),
     /// Work that runs alone, between two commits.
-    Step(Box<dyn FnOnce(&mut Worker) + Send>),
+    Step(Box<dyn FnOnce(&mut FileWorker) + Send>),
 }
 
 /// Memory and work that a request or its answer takes, in bytes.
@@ -111,10 +85,9 @@ fn unavailable(why: &str) -> StoreError {
 impl Engine {
     /// Creates the engine, without a thread or a file.
     pub fn new(settings: EngineSettings) -> Self {
-        let (settings, weight) = (Arc::new(settings), Arc::new(Semaphore::new(QUEUE_BYTES)));
         Self {
-            settings,
-            weight,
+            settings: Arc::new(settings),
+            weight: Arc::new(Semaphore::new(QUEUE_BYTES)),
             busy_since: Arc::default(),
             thread: OnceLock::new(),
         }
@@ -128,33 +101,34 @@ impl Engine {
     ) -> impl Future<Output = Answer> + use<> {
         let deadline = Deadline::after(ANSWER_WITHIN);
         let queued = deadline.limit(self.enqueue(seen, operation)).await;
+
         async move {
             let answer =
                 queued.unwrap_or_else(|_| Err(unavailable("the message store is overloaded")))?;
-            let late = || {
-                Err(StoreError::Unknown(String::from(
+            match deadline.limit(answer).await {
+                Ok(Ok(answer)) => answer,
+                _ => Err(StoreError::Unknown(String::from(
                     "the disk of the message store did not answer in time",
-                )))
-            };
-            deadline
-                .limit(answer)
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or_else(late)
+                ))),
+            }
         }
     }
 
     /// Runs a step on the thread, without a time limit. Steps run in the order of these calls.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        step: impl FnOnce(&mut Worker) -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
-        let thread = self.thread.get_or_init(|| self.start()).as_ref()?;
+        step: impl FnOnce(&mut FileWorker) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, EngineError> {
+        let thread = self.thread()?;
         let (answer, answered) = oneshot::channel();
         let step = Task::Step(Box::new(move |worker| drop(answer.send(step(worker)))));
-        thread.queue.send(step).await.map_err(|_| ENDED)?;
-        answered.await.map_err(|_| ENDED)?
+
+        thread
+            .queue
+            .send(step)
+            .await
+            .map_err(|_| EngineError::Ended)?;
+        answered.await.map_err(|_| EngineError::Ended)?
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -166,11 +140,7 @@ impl Engine {
         seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> Result<oneshot::Receiver<Answer>, StoreError> {
-        let thread = self
-            .thread
-            .get_or_init(|| self.start())
-            .as_ref()
-            .map_err(|why| unavailable(why))?;
+        let thread = self.thread()?;
         if self
             .busy_since
             .lock()
@@ -180,6 +150,7 @@ impl Engine {
                 "the message store checks its file after a failure, or waits for its disk",
             ));
         }
+
         let permit = Arc::clone(&self.weight)
             .acquire_many_owned(weight(&operation))
             .await;
@@ -190,23 +161,32 @@ impl Engine {
             answer,
             _weight: permit.expect("the semaphore stays open"),
         };
+
         thread
             .queue
             .send(Task::Request(job))
             .await
-            .map_err(|_| unavailable(ENDED))?;
+            .map_err(|_| EngineError::Ended)?;
         Ok(receiver)
     }
 
-    fn start(&self) -> Result<StoreThread, String> {
-        let threads = Threads::start(1, "store")
-            .map_err(|error| format!("the message store has no thread: {error}"))?;
+    /// Thread of the store, which the first call starts.
+    fn thread(&self) -> Result<&StoreThread, EngineError> {
+        let started = self.thread.get_or_init(|| self.start().map_err(Arc::new));
+        started
+            .as_ref()
+            .map_err(|error| EngineError::NoThread(Arc::clone(error)))
+    }
+
+    fn start(&self) -> io::Result<StoreThread> {
+        let threads = Threads::start(1, "store")?;
         let (queue, jobs) = mpsc::channel(QUEUE_BYTES / ITEM_BYTES);
         let task = threads.handle().spawn(work(
             Arc::clone(&self.settings),
             jobs,
             Arc::clone(&self.busy_since),
         ));
+
         Ok(StoreThread {
             queue,
             _task: AbortOnDropHandle::new(task),
@@ -221,17 +201,18 @@ async fn work(
     mut queue: mpsc::Receiver<Task>,
     busy_since: Arc<Lock<Option<Instant>>>,
 ) {
-    let mut worker = Worker::new(settings);
+    let mut worker = FileWorker::new(settings);
     loop {
-        let mut next = match Deadline::since(worker.next_sweep(), Duration::ZERO)
-            .limit(queue.recv())
-            .await
-        {
+        let sweep_due = Deadline::since(worker.next_sweep(), Duration::ZERO);
+        let mut next = match sweep_due.limit(queue.recv()).await {
             Ok(None) => return,
             Ok(job) => job,
             Err(_) => None,
         };
-        let (mut jobs, mut steps, mut bytes) = (Vec::new(), Vec::new(), 0);
+
+        let mut jobs = Vec::new();
+        let mut steps = Vec::new();
+        let mut bytes = 0;
         while let Some(task) = next {
             match task {
                 Task::Request(job) => {
@@ -249,9 +230,12 @@ async fn work(
                 None
             };
         }
+
         *busy_since.lock() = Some(Instant::now());
         worker.round(jobs);
-        steps.into_iter().for_each(|step| step(&mut worker));
+        for step in steps {
+            step(&mut worker);
+        }
         *busy_since.lock() = None;
     }
 }

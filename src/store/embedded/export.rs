@@ -8,7 +8,7 @@ use switchboard_wire::store_backup::{Export, ExportCursor, ExportPage, StreamPar
 use switchboard_wire::stored::Entry;
 
 use super::records::{Head, Raw, decode, head_key, message_key};
-use crate::selected;
+use crate::generation;
 
 /// Weight at which a page is full. Only a single message makes a page heavier.
 pub(super) const PAGE_WEIGHT: usize = 1 << 20;
@@ -22,13 +22,13 @@ pub(super) fn page(
     table: &impl ReadableTable<Raw, Raw>,
     export: &Export,
 ) -> Result<ExportPage, Error> {
-    let prefix = selected::prefix(export.generation);
+    let prefix = generation::prefix(export.generation);
     // A key begins with a hexadecimal digit, and the prefix of a later generation with `g`.
-    let (first, end) = (
-        head_key(&format!("{prefix}{}", export.from.key)),
-        head_key(&format!("{prefix}g")),
-    );
-    let (mut page, mut weight) = (ExportPage::default(), 0);
+    let first = head_key(&format!("{prefix}{}", export.from.key));
+    let end = head_key(&format!("{prefix}g"));
+
+    let mut page = ExportPage::default();
+    let mut weight = 0;
     for found in table.range(&*first..&*end)? {
         let (name, head) = found?;
         let key = String::from_utf8_lossy(&name.value()[1 + prefix.len()..]);
@@ -44,16 +44,18 @@ pub(super) fn page(
             });
             break;
         }
-        let (head, mut entries): (Head, _) = (decode(head.value())?, Vec::new());
+
+        let head: Head = decode(head.value())?;
+        let mut entries = Vec::new();
         weight += ITEM_WEIGHT + key.len();
-        let (oldest, newest) = (
-            message_key(head.number, 0),
-            message_key(head.number, offset),
-        );
+
+        let oldest = message_key(head.number, 0);
+        let newest = message_key(head.number, offset);
         for found in table.range(&*oldest..=&*newest)?.rev() {
             let entry: Entry = decode(found?.1.value())?;
             weight += ITEM_WEIGHT + entry.body.len();
-            if weight > PAGE_WEIGHT && !(entries.is_empty() && page.parts.is_empty()) {
+            let is_first = entries.is_empty() && page.parts.is_empty();
+            if weight > PAGE_WEIGHT && !is_first {
                 page.next = Some(ExportCursor {
                     key: (*key).into(),
                     offset: entry.link.position.offset,
@@ -62,6 +64,7 @@ pub(super) fn page(
             }
             entries.push(entry);
         }
+
         if !entries.is_empty() {
             page.parts.push((
                 key.into(),
@@ -80,7 +83,10 @@ pub(super) fn page(
 
 /// Latest generation of the store that has streams in the file. Earlier ones were given up.
 pub(super) fn latest_generation(table: &impl ReadableTable<Raw, Raw>) -> Result<u32, Error> {
-    let (mut latest, mut from, end) = (0, head_key("g"), head_key("h"));
+    let mut latest = 0;
+    let mut from = head_key("g");
+    let end = head_key("h");
+
     while let Some((name, _)) = table.range(&*from..&*end)?.next().transpose()? {
         let name = String::from_utf8_lossy(&name.value()[2..]).into_owned();
         let generation = name
@@ -88,8 +94,10 @@ pub(super) fn latest_generation(table: &impl ReadableTable<Raw, Raw>) -> Result<
             .and_then(|(digits, _)| digits.parse::<u32>().ok());
         let generation =
             generation.ok_or_else(|| Error::Corrupted(format!("a stream has the key g{name}")))?;
+
         latest = latest.max(generation);
-        from = head_key(&format!("{}g", selected::prefix(generation)));
+        // Skip the other streams of this generation.
+        from = head_key(&format!("{}g", generation::prefix(generation)));
     }
     Ok(latest)
 }

@@ -4,7 +4,6 @@
 //! [`Receipt`] has a [`Checkpoint`] that the file does not contain, or a file is a copy.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -14,33 +13,19 @@ use switchboard_runtime::{clock, random};
 use switchboard_wire::store_link::Checkpoint;
 
 use super::copy::OutgoingCopy;
+use super::error::FileError;
 use super::first_appends::FirstAppends;
+use super::folder::{DAMAGED, NAME};
 use super::ledger::Ledger;
 use super::receipt::{self, Receipt};
-use super::records::{FORMAT, FORMAT_KEY, FileState, Raw, Records, STATE_KEY, TABLE, encode, get};
-
-/// Name of the file in its folder.
-pub(super) const NAME: &str = "store.redb";
-
-/// Name of the latest file that was damaged.
-pub(super) const DAMAGED: &str = "store.damaged";
+use super::records::{FORMAT, FORMAT_KEY, FileState, Raw, STATE_KEY, TABLE, encode, get};
+use super::transaction::Records;
 
 /// Memory for pages of the file. The cache of the operating system holds more.
 pub(super) const CACHE_BYTES: usize = 32 << 20;
 
 /// Incarnations that the file remembers. A caller that missed more causes a needless era.
 const CHECKPOINTS_MAX: usize = 64;
-
-/// Reason why the file can't be opened.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum OpenError {
-    #[error(
-        "it has format {0}, and this release reads format {FORMAT}; run the later release, or remove the file"
-    )]
-    LaterFormat(u32),
-    #[error(transparent)]
-    Database(#[from] Error),
-}
 
 /// Open database.
 pub(super) struct StoreFile {
@@ -61,33 +46,24 @@ pub(super) struct StoreFile {
 }
 
 /// Runs work on the database, which may panic on a damaged file.
-pub(super) fn guarded<T, E: From<Error>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+pub(super) fn catch_panic<T, E: From<Error>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(Error::Corrupted(String::from("the database has panicked")).into()))
 }
 
-fn is_damage(error: &Error) -> bool {
-    match error {
-        Error::Io(error) => matches!(
-            error.kind(),
-            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
-        ),
-        error => matches!(error, Error::Corrupted(_)),
-    }
-}
-
 impl StoreFile {
     /// Opens or creates the file, and verifies all its checksums. Sets a damaged file aside.
-    pub(super) fn open(dir: &Path) -> Result<Self, OpenError> {
-        match guarded(|| Self::open_as_it_is(dir)) {
-            Err(OpenError::Database(error)) if is_damage(&error) => {
+    pub(super) fn open(dir: &Path) -> Result<Self, FileError> {
+        match catch_panic(|| Self::open_as_it_is(dir)) {
+            Err(FileError::Damaged(error)) => {
                 let aside = dir.join(DAMAGED);
                 fs::rename(dir.join(NAME), &aside).map_err(Error::Io)?;
                 tracing::error!(
                     %error, to = %aside.display(),
                     "the file of the message store is damaged and was set aside; clients see its messages as gaps"
                 );
-                guarded(|| Self::open_as_it_is(dir)).map(|file| Self {
+
+                catch_panic(|| Self::open_as_it_is(dir)).map(|file| Self {
                     new_eras: 1,
                     ..file
                 })
@@ -96,34 +72,32 @@ impl StoreFile {
         }
     }
 
-    fn open_as_it_is(dir: &Path) -> Result<Self, OpenError> {
-        Self::of(open_database(dir, NAME)?.0, dir)
+    fn open_as_it_is(dir: &Path) -> Result<Self, FileError> {
+        let (database, _) = open_database(dir, NAME)?;
+        Self::of(database, dir)
     }
 
     /// Begins an incarnation with the open database of the folder.
-    pub(super) fn of(database: Database, dir: &Path) -> Result<Self, OpenError> {
+    pub(super) fn of(database: Database, dir: &Path) -> Result<Self, FileError> {
         let created_ns = clock::created_ns(&fs::metadata(dir.join(NAME)).map_err(Error::Io)?);
         let stored = stored_state(&database)?;
         let is_fresh = stored.is_none();
-        let (state, ledger, first_appends) = (
-            stored.unwrap_or_default(),
-            Ledger::default(),
-            FirstAppends::new(),
-        );
         let mut file = Self {
             database,
             receipt: None,
-            state,
-            ledger,
+            state: stored.unwrap_or_default(),
+            ledger: Ledger::default(),
             is_fresh,
             new_eras: 0,
             copy: None,
-            first_appends,
+            first_appends: FirstAppends::new(),
         };
+
         let known_ns = std::mem::replace(&mut file.state.created_ns, created_ns);
         if known_ns.is_some() && known_ns != created_ns {
             file.begin_era("the file is a copy");
         }
+
         file.state.checkpoints.insert(
             0,
             Checkpoint {
@@ -131,6 +105,7 @@ impl StoreFile {
                 commit: 0,
             },
         );
+
         let receipts = receipt::all_in(dir).map_err(Error::Io)?;
         for found in &receipts {
             if found.is_copy {
@@ -138,11 +113,10 @@ impl StoreFile {
             }
             file.compare(found.checkpoint);
         }
+
         file.write(|mut records| {
-            Ok(records
-                .table
-                .insert(FORMAT_KEY, &*encode(&FORMAT))
-                .map(drop)?)
+            records.table.insert(FORMAT_KEY, &*encode(&FORMAT))?;
+            Ok(())
         })?;
         file.ledger = Ledger::of(&file.snapshot()?)?;
         file.receipt =
@@ -166,6 +140,7 @@ impl StoreFile {
         if known.is_some_and(|at| at == 0 || seen.commit <= self.state.checkpoints[at].commit) {
             return false;
         }
+
         self.begin_era("the file lacks a state that it once had");
         // The era covers all that this incarnation has lost, whoever reports it after a restart.
         self.state
@@ -203,14 +178,15 @@ impl StoreFile {
         &mut self,
         work: impl FnOnce(Records<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (transaction, state) = (self.database.begin_write()?, &mut self.state);
-        let (ledger, copy) = (&mut self.ledger, self.copy.as_mut());
+        let transaction = self.database.begin_write()?;
+        let state = &mut self.state;
         work(Records {
             table: transaction.open_table(TABLE)?,
             state,
-            ledger,
-            copy,
+            ledger: &mut self.ledger,
+            copy: self.copy.as_mut(),
         })?;
+
         state.bytes_peak = state.bytes_peak.max(state.bytes);
         state.checkpoints.truncate(CHECKPOINTS_MAX);
         state.checkpoints[0].commit += 1;
@@ -218,6 +194,7 @@ impl StoreFile {
             .open_table(TABLE)?
             .insert(STATE_KEY, &*encode(state))?;
         transaction.commit()?;
+
         if let Some(receipt) = &mut self.receipt {
             receipt.advance(state.checkpoints[0])?;
         }
@@ -233,6 +210,7 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<(Database, Option<
         .set_cache_size(CACHE_BYTES)
         .set_check_integrity_on_open(true)
         .create(&path)?;
+
     // The names have to survive a power cut, too.
     for folder in [dir, &dir.join("..")] {
         File::open(folder)?.sync_all()?;
@@ -240,7 +218,7 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<(Database, Option<
     Ok((database, clock::created_ns(&fs::metadata(path)?)))
 }
 
-pub(super) fn stored_state(database: &Database) -> Result<Option<FileState>, OpenError> {
+pub(super) fn stored_state(database: &Database) -> Result<Option<FileState>, FileError> {
     let table = match database
         .begin_read()
         .map_err(Error::from)?
@@ -249,8 +227,9 @@ pub(super) fn stored_state(database: &Database) -> Result<Option<FileState>, Ope
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
         table => table.map_err(Error::from)?,
     };
+
     match get(&table, FORMAT_KEY)? {
-        Some(format) if format > FORMAT => Err(OpenError::LaterFormat(format)),
+        Some(format) if format > FORMAT => Err(FileError::LaterFormat(format)),
         _ => Ok(get(&table, STATE_KEY)?),
     }
 }

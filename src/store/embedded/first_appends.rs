@@ -43,7 +43,8 @@ impl FirstAppends {
     /// Frees the memory when its time is over.
     pub(super) fn expire(&mut self) {
         if self.opened.elapsed() >= KEPT_FOR {
-            (self.positions, self.is_complete) = (HashMap::default(), false);
+            self.positions = HashMap::default();
+            self.is_complete = false;
         }
     }
 
@@ -53,8 +54,10 @@ impl FirstAppends {
         else {
             return;
         };
+
         for (key, link) in appends.iter().map(|append| &append.stream.key).zip(links) {
-            if let (true, Ok(link)) = (self.is_complete, link)
+            if self.is_complete
+                && let Ok(link) = link
                 && !self.positions.contains_key(key)
             {
                 self.positions.insert(Arc::clone(key), link.previous());

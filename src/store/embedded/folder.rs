@@ -6,8 +6,13 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use super::file::NAME;
 use super::receipt;
+
+/// Name of the store's file.
+pub(super) const NAME: &str = "store.redb";
+
+/// Name of the latest file that was damaged.
+pub(super) const DAMAGED: &str = "store.damaged";
 
 /// Name of a copy that is being written.
 pub(super) const INCOMING: &str = "store.incoming";
@@ -57,6 +62,7 @@ pub(super) fn contents(dir: &Path) -> io::Result<Contents> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(contents),
         entries => entries?,
     };
+
     for entry in entries {
         match &*entry?.file_name().to_string_lossy() {
             NAME => contents.has_store = true,
@@ -85,10 +91,11 @@ pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
 pub(super) fn set_aside(dir: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     fs::rename(dir, to)?;
-    [to, dir]
-        .into_iter()
-        .filter_map(Path::parent)
-        .try_for_each(|parent| File::open(parent)?.sync_all())
+
+    for parent in [to, dir].into_iter().filter_map(Path::parent) {
+        File::open(parent)?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Removes a store that the cluster no longer uses here, with its receipts.
@@ -96,10 +103,10 @@ pub(super) fn remove_former_store(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
     }
-    contents(dir)?
-        .handover
-        .into_iter()
-        .try_for_each(|handover| remove(dir, &handover.name()))?;
+
+    if let Some(handover) = contents(dir)?.handover {
+        remove(dir, &handover.name())?;
+    }
     remove(dir, NAME)?;
     receipt::remove_all_in(dir)?;
     File::open(dir)?.sync_all()

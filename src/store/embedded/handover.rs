@@ -7,108 +7,55 @@
 //! 3. The owner renames its file, which is the decision, and reports that to the leader.
 //! 4. The leader records the move. The other node opens the copy, and the owner removes its file.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_runtime::lock::Lock;
 use switchboard_wire::store_copy::{CopyPiece, CopyRequest, CopyState};
 use switchboard_wire::stored::StoreError;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
+use super::error::HostError;
 use super::folder::Handover;
 use super::host::Host;
+use super::move_steps::Compaction;
 use super::review::PLAN_EVERY;
-use super::worker::Worker;
+use super::worker::FileWorker;
 
 /// Longest wait for the other node to write a piece. The store may be pausing meanwhile.
 const PIECE_WITHIN: Duration = Duration::from_secs(10);
-
-/// Copies whose results stay for their callers.
-const RESULTS_MAX: usize = 16;
-
-/// Copies that this node has begun since its start.
-#[derive(Debug, Default)]
-pub(super) struct Copies {
-    /// Ids and states, the latest first.
-    states: Lock<VecDeque<(u64, CopyState)>>,
-    begun: Notify,
-}
-
-impl Copies {
-    /// State of the running copy, or else of the copy with this id.
-    fn find(states: &VecDeque<(u64, CopyState)>, id: Option<u64>) -> Option<CopyState> {
-        let own = states.iter().find(|(known, _)| Some(*known) == id);
-        let running = states
-            .front()
-            .filter(|(_, state)| matches!(state, CopyState::Running { .. }));
-        own.or(running).map(|(_, state)| state.clone())
-    }
-
-    fn update(&self, state: CopyState) {
-        if let Some((_, latest)) = self.states.lock().front_mut() {
-            *latest = state;
-        }
-    }
-
-    fn running(&self) -> Option<CopyState> {
-        Self::find(&self.states.lock(), None)
-    }
-}
-
-/// Failure of a copy, and whether its cause lies with the node that was to get the copy.
-struct CopyFailure {
-    why: String,
-    is_of_target: bool,
-}
-
-impl From<String> for CopyFailure {
-    fn from(why: String) -> Self {
-        Self {
-            why,
-            is_of_target: false,
-        }
-    }
-}
 
 impl Host {
     pub(super) async fn answer(
         self: Arc<Self>,
         request: CopyRequest,
     ) -> Result<CopyState, StoreError> {
-        let done = match request {
+        match request {
             CopyRequest::Report => return self.report(None).await,
             CopyRequest::Begin { id, to } => return self.begin(id, to).await,
-            CopyRequest::TakeBack { from } => self.take_back(from).await,
-            CopyRequest::Offer { id, from, bytes } => self.accept(id, from, bytes).await,
-            CopyRequest::Piece(piece) => {
-                self.engine
-                    .run(move |worker| worker.write_piece(&piece))
-                    .await
-            }
-        };
-        done.map(|()| CopyState::Idle)
-            .map_err(StoreError::Unavailable)
+            CopyRequest::TakeBack { from } => self.take_back(from).await?,
+            CopyRequest::Offer { id, from, bytes } => self.accept(id, from, bytes).await?,
+            CopyRequest::Piece(piece) => self.write_piece(piece).await?,
+        }
+        Ok(CopyState::Idle)
+    }
+
+    async fn write_piece(&self, piece: CopyPiece) -> Result<(), HostError> {
+        let step = move |worker: &mut FileWorker| worker.write_piece(&piece);
+        Ok(self.engine.run(step).await?)
     }
 
     /// A copy counts as running until its handover is in the folder, so no report misses both.
     async fn report(&self, id: Option<u64>) -> Result<CopyState, StoreError> {
-        let known = Copies::find(&self.copies.states.lock(), id);
+        let known = self.copies.states.lock().find(id);
         if let Some(state) = known.filter(|state| *state != CopyState::Idle) {
             return Ok(state);
         }
-        let handover = self
-            .contents()
-            .await
-            .map_err(StoreError::Unavailable)?
-            .handover;
-        Ok(
-            handover.map_or(CopyState::Idle, |Handover { generation, to }| {
-                CopyState::HandedOver { to, generation }
-            }),
-        )
+
+        match self.contents().await?.handover {
+            Some(Handover { generation, to }) => Ok(CopyState::HandedOver { to, generation }),
+            None => Ok(CopyState::Idle),
+        }
     }
 
     async fn begin(&self, id: u64, to: Option<u64>) -> Result<CopyState, StoreError> {
@@ -116,14 +63,16 @@ impl Host {
             CopyState::Idle => {}
             state => return Ok(state),
         }
+
+        // Another request may have begun a copy during the report.
         let mut states = self.copies.states.lock();
-        if let Some(state) = Copies::find(&states, Some(id)) {
+        if let Some(state) = states.find(Some(id)) {
             return Ok(state);
         }
         self.check_service()?;
+
         let running = CopyState::Running { id, to, bytes: 0 };
-        states.push_front((id, running.clone()));
-        states.truncate(RESULTS_MAX);
+        states.add(id, running.clone());
         self.copies.begun.notify_one();
         Ok(running)
     }
@@ -143,20 +92,22 @@ impl Host {
             Some(to) => self.hand_over(id, to).await,
             None => self.compact(id).await,
         };
+
         let state = match copied {
             Ok(state) => state,
-            Err(CopyFailure { why, is_of_target }) => {
-                let abandoned = self.engine.run(Worker::abandon_copy).await;
+            Err(error) => {
+                let why = error.to_string();
+                let abandoned = self.engine.run(FileWorker::abandon_copy).await;
                 tracing::warn!(
                     to,
                     why,
-                    remains = abandoned.err(),
+                    remains = abandoned.err().map(|error| error.to_string()),
                     "a copy of the message store has failed"
                 );
                 CopyState::Failed {
                     id,
                     why,
-                    is_of_target,
+                    is_of_target: matches!(error, HostError::Target { .. }),
                 }
             }
         };
@@ -164,14 +115,15 @@ impl Host {
     }
 
     /// Passes all pieces to `write`. After the last one, the store pauses.
-    async fn copy_pieces<F: Future<Output = Result<(), CopyFailure>>>(
+    async fn copy_pieces<F: Future<Output = Result<(), HostError>>>(
         &self,
-        (id, to): (u64, Option<u64>),
+        id: u64,
+        to: Option<u64>,
         write: impl Fn(CopyPiece) -> F,
-    ) -> Result<(), CopyFailure> {
+    ) -> Result<(), HostError> {
         let mut bytes = 0;
         loop {
-            let piece = self.engine.run(Worker::next_piece).await?;
+            let piece = self.engine.run(FileWorker::next_piece).await?;
             bytes += piece
                 .records
                 .iter()
@@ -179,6 +131,7 @@ impl Host {
                 .map(|value| value.len() as u64)
                 .sum::<u64>();
             let is_last = piece.is_last;
+
             write(piece).await?;
             self.copies.update(CopyState::Running { id, to, bytes });
             if is_last {
@@ -187,31 +140,27 @@ impl Host {
         }
     }
 
-    async fn hand_over(&self, id: u64, to: u64) -> Result<CopyState, CopyFailure> {
+    async fn hand_over(&self, id: u64, to: u64) -> Result<CopyState, HostError> {
         let choice = self
             .confirmed_choice()
             .await?
             .filter(|choice| choice.node == self.id);
-        let generation = choice
-            .ok_or_else(|| format!("node {} does not have the message store", self.id))?
-            .generation;
+        let generation = choice.ok_or(HostError::NotOwner(self.id))?.generation;
+
         let bytes = self.engine.run(move |worker| worker.begin_copy(id)).await?;
         tracing::info!(to, bytes, "copying the message store to another node");
         let target = self.connection();
-        send(
-            &target,
-            to,
-            CopyRequest::Offer {
-                id,
-                from: self.id,
-                bytes,
-            },
-        )
-        .await?;
-        self.copy_pieces((id, Some(to)), |piece| {
+        let offer = CopyRequest::Offer {
+            id,
+            from: self.id,
+            bytes,
+        };
+        send(&target, to, offer).await?;
+        self.copy_pieces(id, Some(to), |piece| {
             send(&target, to, CopyRequest::Piece(piece))
         })
         .await?;
+
         let _turn = self.turn.lock().await;
         self.engine
             .run(move |worker| worker.hand_over(Handover { generation, to }))
@@ -222,7 +171,7 @@ impl Host {
     }
 
     /// Removes what has expired, and what the current rules and apps do not keep.
-    async fn sweep(&self) -> Result<(), String> {
+    async fn sweep(&self) -> Result<(), HostError> {
         let began = Instant::now();
         while self
             .engine
@@ -232,27 +181,27 @@ impl Host {
             sleep(PLAN_EVERY).await;
             self.confirmed_choice().await?;
         }
+
         while self.engine.run(|worker| Ok(worker.sweep_now())).await? {}
         Ok(())
     }
 
-    async fn compact(&self, id: u64) -> Result<CopyState, CopyFailure> {
+    async fn compact(&self, id: u64) -> Result<CopyState, HostError> {
         self.sweep().await?;
+
         self.engine
             .run(move |worker| {
-                worker
-                    .begin_copy(id)
-                    .and_then(|bytes| worker.expect_copy(id, bytes))
+                let bytes = worker.begin_copy(id)?;
+                worker.expect_copy(id, bytes)
             })
             .await?;
-        let write = |piece| async move {
-            Ok(self
-                .engine
-                .run(move |worker| worker.write_piece(&piece))
-                .await?)
-        };
-        self.copy_pieces((id, None), write).await?;
-        let (bytes_before, bytes_after) = self.engine.run(Worker::replace_file).await?;
+        self.copy_pieces(id, None, |piece| self.write_piece(piece))
+            .await?;
+
+        let Compaction {
+            bytes_before,
+            bytes_after,
+        } = self.engine.run(FileWorker::replace_file).await?;
         tracing::info!(
             bytes_before,
             bytes_after,
@@ -266,7 +215,7 @@ impl Host {
     }
 
     /// Makes room for the copy of the node that has the store.
-    async fn accept(&self, id: u64, from: u64, bytes: u64) -> Result<(), String> {
+    async fn accept(&self, id: u64, from: u64, bytes: u64) -> Result<(), HostError> {
         let _turn = self.turn.lock().await;
         if from == self.id
             || self
@@ -274,49 +223,42 @@ impl Host {
                 .await?
                 .is_none_or(|choice| choice.node != from)
         {
-            return Err(format!("node {from} does not have the message store"));
+            return Err(HostError::NotOwner(from));
         }
+
         self.suspend();
         if self.copies.running().is_some() {
-            return Err(String::from("it still copies a former store"));
+            return Err(HostError::StillCopying);
         }
-        self.engine
-            .run(move |worker| {
-                worker
-                    .clear_folder()
-                    .and_then(|()| worker.expect_copy(id, bytes))
-            })
-            .await
+
+        let step = move |worker: &mut FileWorker| {
+            worker.clear_folder()?;
+            worker.expect_copy(id, bytes)
+        };
+        Ok(self.engine.run(step).await?)
     }
 
-    async fn take_back(&self, from: u64) -> Result<(), String> {
+    async fn take_back(&self, from: u64) -> Result<(), HostError> {
         let _turn = self.turn.lock().await;
-        let Some(handover) = self
-            .contents()
-            .await?
-            .handover
-            .filter(|handover| handover.to == from)
-        else {
+        let handover = self.contents().await?.handover;
+        let Some(handover) = handover.filter(|handover| handover.to == from) else {
             return Ok(());
         };
+
         tracing::warn!(
             node = from,
             "the message store stays, because the node that was to get it is no member"
         );
         self.engine
             .run(move |worker| worker.take_back(handover))
-            .await
+            .await?;
+        Ok(())
     }
 }
 
-async fn send(target: &Connection, to: u64, request: CopyRequest) -> Result<(), CopyFailure> {
-    let failure = |why| CopyFailure {
-        why: format!("node {to} can't take the message store: {why}"),
-        is_of_target: true,
-    };
-    target
-        .copy(to, request, PIECE_WITHIN)
-        .await
-        .map(drop)
-        .map_err(failure)
+async fn send(target: &Connection, to: u64, request: CopyRequest) -> Result<(), HostError> {
+    match target.copy(to, request, PIECE_WITHIN).await {
+        Ok(_) => Ok(()),
+        Err(source) => Err(HostError::Target { node: to, source }),
+    }
 }

@@ -28,14 +28,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::connection::Connection;
+use super::copies::Copies;
 use super::engine::Engine;
+use super::error::{EngineError, HostError};
 use super::folder::{self, Contents, Handover};
-use super::handover::Copies;
 use super::placement::{ClusterChoice, Placement};
-use super::worker::{Answer, Worker};
+use super::worker::{Answer, FileWorker};
 
 /// Shortest and longest interval between two looks at a folder with remains of a move.
-const SETTLE_EVERY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+const SETTLE_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const SETTLE_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Longest wait for the node with the store to say whether it copies to this one.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
@@ -72,14 +74,15 @@ pub struct Host {
     pub(super) turn: Mutex<()>,
     pub(super) copies: Copies,
     pub(super) stopping: CancellationToken,
-    /// Streams whose callers get a notice of a stop.
-    pub(super) streams: TaskTracker,
+    /// Peer links whose callers get a notice of a stop.
+    pub(super) links: TaskTracker,
 }
 
 impl Host {
     /// Creates the store of the node `id`, without a thread or a file.
     pub fn new(id: u64, engine: Engine, view: Arc<dyn View>, directory: Directory) -> Self {
-        let (routes, hello) = (directory.routes().clone(), directory.hello(Purpose::Ask));
+        let routes = directory.routes().clone();
+        let hello = directory.hello(Purpose::Ask);
         Self::placed(
             id,
             engine,
@@ -109,7 +112,7 @@ impl Host {
             turn: Mutex::default(),
             copies: Copies::default(),
             stopping: CancellationToken::new(),
-            streams: TaskTracker::new(),
+            links: TaskTracker::new(),
         }
     }
 
@@ -121,13 +124,17 @@ impl Host {
 
     async fn keep_settling(&self) {
         loop {
-            let has_remains = self.settle().await.unwrap_or_else(|why| {
-                self.refuse(StoreError::Unavailable(why));
-                false
-            });
-            sleep(SETTLE_EVERY.0).await;
+            let has_remains = match self.settle().await {
+                Ok(has_remains) => has_remains,
+                Err(error) => {
+                    self.refuse(error.into());
+                    false
+                }
+            };
+
+            sleep(SETTLE_INTERVAL_MIN).await;
             let patience = if has_remains {
-                SETTLE_EVERY.1
+                SETTLE_INTERVAL_MAX
             } else {
                 Duration::MAX
             };
@@ -144,11 +151,12 @@ impl Host {
             drop(turn);
             sleep_until(opened + SERVES_FOR).await;
         }
+
         self.stopping.cancel();
-        self.streams.close();
+        self.links.close();
         // A caller that is frozen reads the notice later.
         let _ = Deadline::after(NOTICE_WITHIN)
-            .limit(self.streams.wait())
+            .limit(self.links.wait())
             .await;
     }
 
@@ -165,6 +173,7 @@ impl Host {
                 .map(|state| Ok((StoreOutcome::Copy(state?), NO_CHECKPOINT)))
                 .boxed();
         }
+
         match (self.check_service(), operation) {
             (Err(refusal), _) => ready(Err(refusal)).boxed(),
             (Ok(()), StoreOperation::FirstAppend { key, after }) => {
@@ -173,11 +182,8 @@ impl Host {
                     let first = host
                         .engine
                         .run(move |worker| Ok(worker.first_append(&key, after)))
-                        .await;
-                    Ok((
-                        StoreOutcome::FirstAppend(first.map_err(StoreError::Unavailable)?),
-                        NO_CHECKPOINT,
-                    ))
+                        .await?;
+                    Ok((StoreOutcome::FirstAppend(first), NO_CHECKPOINT))
                 })
             }
             (Ok(()), operation) => self.engine.submit(seen, operation).await.boxed(),
@@ -195,6 +201,7 @@ impl Host {
         let Some(refusal) = self.refusal.lock().clone() else {
             return Ok(());
         };
+
         self.is_wanted.store(true, Ordering::Relaxed);
         self.wake.notify_one();
         Err(refusal)
@@ -218,33 +225,32 @@ impl Host {
         )
     }
 
-    pub(super) async fn contents(&self) -> Result<Contents, String> {
+    pub(super) async fn contents(&self) -> Result<Contents, HostError> {
         let dir = self.engine.dir().to_owned();
         let read = run_blocking(move || folder::contents(&dir))
             .await
             .map_err(std::io::Error::other)
             .flatten();
-        read.map_err(|error| format!("the message store can't use its file: {error}"))
+        read.map_err(|error| EngineError::file(error).into())
     }
 
     /// Choice of the cluster as of this call.
-    pub(super) async fn confirmed_choice(&self) -> Result<Option<StoreChoice>, String> {
+    pub(super) async fn confirmed_choice(&self) -> Result<Option<StoreChoice>, HostError> {
         let confirmed = self.placement.confirm().await;
-        confirmed.map_err(|why| {
-            format!(
-                "node {} can't confirm where the message store is: {why}",
-                self.id
-            )
+        confirmed.map_err(|source| HostError::Unconfirmed {
+            node: self.id,
+            source,
         })?;
         Ok(self.placement.choice())
     }
 
     /// Brings the folder in line with the directory. Returns whether it has remains of a move.
-    async fn settle(&self) -> Result<bool, String> {
+    async fn settle(&self) -> Result<bool, HostError> {
         let _turn = self.turn.lock().await;
         if self.refusal.lock().is_none() {
             return Ok(false);
         }
+
         let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);
         let Contents {
             has_store,
@@ -252,41 +258,45 @@ impl Host {
             handover,
         } = self.contents().await?;
         if let Some(handover) = handover {
-            return self.settle_handover(handover).await.map(|()| true);
+            self.settle_handover(handover).await?;
+            return Ok(true);
         }
         if !is_wanted && !has_copy {
             return Ok(false);
         }
+
         // The owner is asked first: it also forgets a copy once the directory names this node.
         let unwanted_by = if has_copy {
             self.owner_without_copy().await
         } else {
             None
         };
+
         match self.confirmed_choice().await {
             Ok(Some(choice)) if choice.node == self.id => self.open().await?,
             Ok(choice) => {
-                self.refuse(StoreError::Paused(format!(
-                    "node {} does not have the message store",
-                    self.id
-                )));
+                self.refuse(StoreError::Paused(HostError::NotOwner(self.id).to_string()));
                 if has_copy && choice == unwanted_by {
-                    self.engine.run(Worker::discard_copies).await?;
+                    self.engine.run(FileWorker::discard_copies).await?;
                 }
             }
             // A file under the usual name was never handed over, and serves without a majority.
             Err(_) if has_store && is_wanted => self.open().await?,
-            Err(why) if !has_copy => return Err(why),
-            Err(why) => self.refuse(StoreError::Paused(why)),
+            Err(error) if !has_copy => return Err(error),
+            Err(error) => self.refuse(StoreError::Paused(error.to_string())),
         }
         Ok(has_copy)
     }
 
-    async fn open(&self) -> Result<(), String> {
+    async fn open(&self) -> Result<(), HostError> {
         self.refuse(opening(self.id));
         if !self.stopping.is_cancelled() {
-            self.engine.run(Worker::admit).await?;
-            (*self.refusal.lock(), *self.opened.lock()) = (None, Some(Instant::now()));
+            self.engine.run(FileWorker::admit).await?;
+
+            // No request is admitted before the time is recorded.
+            let mut refusal = self.refusal.lock();
+            *self.opened.lock() = Some(Instant::now());
+            *refusal = None;
         }
         Ok(())
     }
@@ -297,12 +307,10 @@ impl Host {
             .placement
             .choice()
             .filter(|choice| choice.node != self.id)?;
-        match self
-            .connection()
-            .copy(choice.node, CopyRequest::Report, REPORT_WITHIN)
-            .await
-            .ok()?
-        {
+
+        let owner = self.connection();
+        let report = owner.copy(choice.node, CopyRequest::Report, REPORT_WITHIN);
+        match report.await.ok()? {
             CopyState::Running { to: Some(to), .. } | CopyState::HandedOver { to, .. }
                 if to == self.id =>
             {
@@ -312,24 +320,27 @@ impl Host {
         }
     }
 
-    async fn settle_handover(&self, handover: Handover) -> Result<(), String> {
+    async fn settle_handover(&self, handover: Handover) -> Result<(), HostError> {
         self.refuse(StoreError::Paused(format!(
             "the message store moves from node {} to {}",
             self.id, handover.to
         )));
+
         let Ok(choice) = self.confirmed_choice().await else {
             return Ok(());
         };
         match choice.filter(|choice| choice.generation == handover.generation) {
-            Some(choice) if choice.node == self.id => Ok(()),
-            Some(_) => self.engine.run(Worker::remove_former_store).await,
+            // The leader has not recorded the move yet.
+            Some(choice) if choice.node == self.id => {}
+            Some(_) => self.engine.run(FileWorker::remove_former_store).await?,
             // The cluster has begun another store, maybe instead of the move.
             None => {
                 self.engine
                     .run(move |worker| worker.take_back(handover))
-                    .await
+                    .await?;
             }
         }
+        Ok(())
     }
 }
 

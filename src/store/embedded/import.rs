@@ -10,7 +10,7 @@ use switchboard_wire::store_backup::{Import, ImportCounts};
 use switchboard_wire::stored::{Entry, Position, StoreError};
 
 use super::export::ITEM_WEIGHT;
-use super::records::{Head, decode, encode, get, head_key, message_key};
+use super::records::{Head, OldestMessage, decode, encode, get, head_key, message_key};
 use super::streams::{ENTRY_OVERHEAD, StreamWriter, ms, position_at};
 
 /// Weight of imports, which is more than their encoded size.
@@ -33,7 +33,7 @@ impl Head {
     /// Whether a message would be the oldest of the stream.
     fn begins_after(&self, entry: &Entry) -> bool {
         self.oldest
-            .is_none_or(|(before, _)| entry.link.position.offset <= before.offset)
+            .is_none_or(|oldest| entry.link.position.offset <= oldest.previous.offset)
     }
 
     /// Whether the limits would remove a message at once.
@@ -49,9 +49,9 @@ impl Head {
 impl StreamWriter<'_> {
     pub(super) fn import(&mut self, imports: &[Import]) -> Result<ImportCounts, Error> {
         let mut counts = ImportCounts::default();
-        imports
-            .iter()
-            .try_for_each(|import| self.import_part(import, &mut counts))?;
+        for import in imports {
+            self.import_part(import, &mut counts)?;
+        }
         Ok(counts)
     }
 
@@ -63,27 +63,32 @@ impl StreamWriter<'_> {
         let name = head_key(&stream.key);
         let limits = stream.retention;
         let stored = get::<Head>(&self.records.table, &name)?;
-        let (exists, mut head) = (stored.is_some(), self.accessed(stored, limits));
+        let exists = stored.is_some();
+        let mut head = self.accessed(stored, limits);
         if exists {
             self.trim(&mut head, limits, u64::MAX)?;
             self.save(&name, &mut head)?;
         }
+
         // Older messages share the fate of one that stays out, so that they leave no hole.
-        let (mut is_excluded, mut full) = (false, None::<StoreError>);
+        let mut is_excluded = false;
+        let mut full = None::<StoreError>;
         for entry in &part.entries {
             if let Some(found) = self.position_of(&head, entry.link.position.offset)? {
-                *(if found == entry.link.position {
-                    &mut counts.present
+                if found == entry.link.position {
+                    counts.present += 1;
                 } else {
-                    &mut counts.conflicting
-                }) += 1;
+                    counts.conflicting += 1;
+                }
                 continue;
             }
+
             is_excluded |= head.excludes(entry, limits, self.now_ms);
             if is_excluded {
                 counts.expired += 1;
                 continue;
             }
+
             let size = (entry.body.len() + ENTRY_OVERHEAD) as u64;
             // Unlike a push, a restore evicts nothing.
             full = full.or_else(|| {
@@ -96,14 +101,16 @@ impl StreamWriter<'_> {
                 counts.room_error.get_or_insert_with(|| full.to_string());
                 continue;
             }
+
             self.insert(&mut head, entry, part.head)?;
             self.trim(&mut head, limits, u64::MAX)?;
             is_excluded = head.begins_after(entry);
-            *(if is_excluded {
-                &mut counts.expired
+            if is_excluded {
+                counts.expired += 1;
             } else {
-                &mut counts.restored
-            }) += 1;
+                counts.restored += 1;
+            }
+
             // The ledger counts a message with its head.
             self.save(&name, &mut head)?;
         }
@@ -128,10 +135,13 @@ impl StreamWriter<'_> {
             &message_key(head.number, entry.link.position.offset),
             &encode(entry),
         )?;
+
         if head.begins_after(entry) {
-            head.oldest = Some((entry.link.previous(), entry.at_ms));
+            head.oldest = Some(OldestMessage::of(entry));
         }
-        (head.count, head.bytes) = (head.count + 1, head.bytes + entry.body.len() as u64);
+        head.count += 1;
+        head.bytes += entry.body.len() as u64;
+
         // New messages have to follow every position that the saved store has given out.
         if head.position != saved_head && head.position.offset <= saved_head.offset {
             head.position = position_at((self.now_ms * 1000).max(saved_head.offset + 1));

@@ -31,7 +31,20 @@ const LARGE_STREAMS: usize = 4;
 pub(super) type Account = Option<u32>;
 
 /// Account with its app.
-pub(super) type Owner = (Arc<str>, Account);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct AppAccount {
+    pub(super) app: Arc<str>,
+    pub(super) account: Account,
+}
+
+impl AppAccount {
+    pub(super) fn new(app: &Arc<str>, account: Account) -> Self {
+        Self {
+            app: Arc::clone(app),
+            account,
+        }
+    }
+}
 
 /// Account of a stream.
 pub(super) fn account_of(head: &Head) -> Account {
@@ -62,38 +75,48 @@ pub(super) fn prefix_of(app: &str) -> String {
     }
 }
 
+/// Candidate for eviction, ordered by its room.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LargeStream {
+    pub(super) bytes: u64,
+    /// Key of its head.
+    pub(super) name: Vec<u8>,
+}
+
 /// Room of an account.
 #[derive(Debug, Default)]
-pub(super) struct AccountUse {
+pub(super) struct AccountUsage {
     pub(super) bytes: u64,
     streams: u64,
     /// Sum of the numbers of the streams.
     numbers: u128,
-    /// Charges and head keys of the largest streams that were written or seen lately.
-    large: Vec<(u64, Vec<u8>)>,
+    /// Largest streams that were written or seen lately.
+    large: Vec<LargeStream>,
     /// Head key at which the search for streams to evict goes on.
-    pub(super) hand: Vec<u8>,
+    pub(super) search_cursor: Vec<u8>,
 }
 
-impl AccountUse {
+impl AccountUsage {
     /// Notes the charge of a stream of this account.
-    pub(super) fn offer(&mut self, name: &[u8], charge: u64) {
-        if let Some(known) = self.large.iter_mut().find(|(_, known)| known == name) {
-            known.0 = charge;
+    pub(super) fn note_stream(&mut self, name: &[u8], charge: u64) {
+        let stream = || LargeStream {
+            bytes: charge,
+            name: name.to_vec(),
+        };
+
+        if let Some(known) = self.large.iter_mut().find(|known| known.name == name) {
+            known.bytes = charge;
         } else if self.large.len() < LARGE_STREAMS {
-            self.large.push((charge, name.to_vec()));
-        } else if let Some(smallest) = self
-            .large
-            .iter_mut()
-            .min()
-            .filter(|(smallest, _)| *smallest < charge)
+            self.large.push(stream());
+        } else if let Some(smallest) = self.large.iter_mut().min()
+            && smallest.bytes < charge
         {
-            *smallest = (charge, name.to_vec());
+            *smallest = stream();
         }
     }
 
-    /// Charge and head key of the largest stream that is known.
-    pub(super) fn largest_stream(&self) -> Option<&(u64, Vec<u8>)> {
+    /// Largest stream that is known.
+    pub(super) fn largest_stream(&self) -> Option<&LargeStream> {
         self.large.iter().max()
     }
 
@@ -105,26 +128,32 @@ impl AccountUse {
 
 /// Room of a service key within an app.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SenderUse {
+pub(super) struct SenderUsage {
     pub(super) bytes: u64,
-    /// Room and number of its largest account.
-    pub(super) largest: (u64, u32),
+    pub(super) largest: AccountSize,
+}
+
+/// Account of a sender, ordered by its room.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct AccountSize {
+    pub(super) bytes: u64,
+    pub(super) account: u32,
 }
 
 /// Room of an app.
 #[derive(Debug)]
-pub(super) struct AppUse {
+pub(super) struct AppUsage {
     pub(super) app: Arc<str>,
     pub(super) bytes: u64,
-    accounts: BTreeMap<Account, AccountUse>,
+    accounts: BTreeMap<Account, AccountUsage>,
 }
 
-impl AppUse {
+impl AppUsage {
     pub(super) fn bytes_of(&self, account: Account) -> u64 {
         self.accounts.get(&account).map_or(0, |used| used.bytes)
     }
 
-    pub(super) fn largest_account(&self) -> (Account, &AccountUse) {
+    pub(super) fn largest_account(&self) -> (Account, &AccountUsage) {
         let largest = self.accounts.iter().max_by_key(|(_, used)| used.bytes);
         largest
             .map(|(account, used)| (*account, used))
@@ -132,18 +161,17 @@ impl AppUse {
     }
 
     /// Room of each sender with all its accounts, by [`sender_of`].
-    pub(super) fn senders(&self) -> BTreeMap<u32, SenderUse> {
-        let mut senders = BTreeMap::<u32, SenderUse>::new();
-        for (account, used) in self
-            .accounts
-            .iter()
-            .filter_map(|(account, used)| Some(((*account)?, used)))
-        {
+    pub(super) fn senders(&self) -> BTreeMap<u32, SenderUsage> {
+        let mut senders = BTreeMap::<u32, SenderUsage>::new();
+        for (account, used) in &self.accounts {
+            let Some(account) = *account else { continue };
+
             let sender = senders.entry(sender_of(account)).or_default();
-            (sender.bytes, sender.largest) = (
-                sender.bytes + used.bytes,
-                sender.largest.max((used.bytes, account)),
-            );
+            sender.bytes += used.bytes;
+            sender.largest = sender.largest.max(AccountSize {
+                bytes: used.bytes,
+                account,
+            });
         }
         senders
     }
@@ -151,27 +179,31 @@ impl AppUse {
     /// Replaces a head. The new one comes first, so an account with one stream keeps its state.
     fn replace(&mut self, name: &[u8], former: Option<&Head>, new: Option<&Head>) {
         if let Some(head) = new {
-            let (used, charge) = (
-                self.accounts.entry(account_of(head)).or_default(),
-                charge(name, head),
-            );
-            (self.bytes, used.bytes) = (self.bytes + charge, used.bytes + charge);
-            (used.streams, used.numbers) =
-                (used.streams + 1, used.numbers + u128::from(head.number));
-            used.offer(name, charge);
+            let used = self.accounts.entry(account_of(head)).or_default();
+            let charge = charge(name, head);
+            self.bytes += charge;
+            used.bytes += charge;
+            used.streams += 1;
+            used.numbers += u128::from(head.number);
+            used.note_stream(name, charge);
         }
+
         let Some(head) = former else { return };
-        let (account, charge) = (account_of(head), charge(name, head));
+        let account = account_of(head);
+        let charge = charge(name, head);
         let used = self
             .accounts
             .get_mut(&account)
             .expect("the ledger has counted every head");
-        (self.bytes, used.bytes) = (self.bytes - charge, used.bytes - charge);
-        (used.streams, used.numbers) = (used.streams - 1, used.numbers - u128::from(head.number));
+        self.bytes -= charge;
+        used.bytes -= charge;
+        used.streams -= 1;
+        used.numbers -= u128::from(head.number);
+
         if used.streams == 0 {
             self.accounts.remove(&account);
         } else if new.map(account_of) != Some(account) {
-            used.large.retain(|(_, known)| known != name);
+            used.large.retain(|known| known.name != name);
         }
     }
 }
@@ -184,7 +216,9 @@ impl Ranking {
     fn change(&mut self, app: &Arc<str>, former: u64, new: u64) {
         if former != new {
             self.0.remove(&(former, Arc::clone(app)));
-            self.0.extend((new > 0).then(|| (new, Arc::clone(app))));
+            if new > 0 {
+                self.0.insert((new, Arc::clone(app)));
+            }
         }
     }
 
@@ -196,7 +230,7 @@ impl Ranking {
 /// Room of all apps, and the removals that are due for other reasons than age.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    apps: BTreeMap<Arc<str>, AppUse>,
+    apps: BTreeMap<Arc<str>, AppUsage>,
     by_bytes: Ranking,
     by_idle_bytes: Ranking,
     /// Room of all idle streams.
@@ -226,10 +260,8 @@ impl Ledger {
         new: Option<&[u8]>,
     ) -> Result<(), Error> {
         if key.starts_with(&[HEAD]) {
-            let (former, new) = (
-                former.map(decode::<Head>).transpose()?,
-                new.map(decode::<Head>).transpose()?,
-            );
+            let former = former.map(decode::<Head>).transpose()?;
+            let new = new.map(decode::<Head>).transpose()?;
             self.replace_head(key, former.as_ref(), new.as_ref());
         }
         Ok(())
@@ -241,19 +273,23 @@ impl Ledger {
             .apps
             .get(part)
             .map_or_else(|| part.into(), |used| Arc::clone(&used.app));
-        let empty = || AppUse {
+        let empty = || AppUsage {
             app: Arc::clone(&app),
             bytes: 0,
             accounts: BTreeMap::new(),
         };
         let used = self.apps.entry(Arc::clone(&app)).or_insert_with(empty);
-        let (bytes, idle_bytes) = (used.bytes, used.bytes_of(None));
+
+        let bytes = used.bytes;
+        let idle_bytes = used.bytes_of(None);
         used.replace(name, former, new);
+
         self.by_bytes.change(&app, bytes, used.bytes);
         self.by_idle_bytes
             .change(&app, idle_bytes, used.bytes_of(None));
         self.idle_bytes = self.idle_bytes + used.bytes_of(None) - idle_bytes;
         self.stamp = self.stamp.max(new.map_or(0, |head| head.extra.stamp));
+
         if used.accounts.is_empty() {
             self.apps.remove(part);
         }
@@ -264,26 +300,29 @@ impl Ledger {
         self.review.follow(rules, &self.apps, self.stamp);
     }
 
-    pub(super) fn app(&self, app: &str) -> Option<&AppUse> {
+    pub(super) fn app(&self, app: &str) -> Option<&AppUsage> {
         self.apps.get(app)
     }
 
-    pub(super) fn apps(&self) -> impl Iterator<Item = &AppUse> {
+    pub(super) fn apps(&self) -> impl Iterator<Item = &AppUsage> {
         self.apps.values()
     }
 
-    pub(super) fn largest_app(&self) -> Option<&AppUse> {
+    pub(super) fn largest_app(&self) -> Option<&AppUsage> {
         self.app(self.by_bytes.largest()?)
     }
 
     /// Largest account of idle streams.
-    pub(super) fn most_idle(&self) -> Option<Owner> {
+    pub(super) fn most_idle(&self) -> Option<AppAccount> {
         self.by_idle_bytes
             .largest()
-            .map(|app| (Arc::clone(app), None))
+            .map(|app| AppAccount::new(app, None))
     }
 
-    pub(super) fn account(&mut self, (app, account): &Owner) -> Option<&mut AccountUse> {
-        self.apps.get_mut(app)?.accounts.get_mut(account)
+    pub(super) fn account(&mut self, owner: &AppAccount) -> Option<&mut AccountUsage> {
+        self.apps
+            .get_mut(&owner.app)?
+            .accounts
+            .get_mut(&owner.account)
     }
 }

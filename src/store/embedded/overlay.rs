@@ -24,7 +24,7 @@ pub(super) struct Overlay {
 struct Changes {
     length: u64,
     /// Bytes of the file that no change of the length has cut off.
-    of_file: u64,
+    file_bytes: u64,
     /// Changed blocks by their offsets.
     blocks: BTreeMap<u64, Vec<u8>>,
 }
@@ -36,36 +36,42 @@ impl Overlay {
             file,
             changes: Lock::new(Changes {
                 length,
-                of_file: length,
+                file_bytes: length,
                 blocks: BTreeMap::new(),
             }),
         })
     }
 
-    /// Reads from the file, and zeros beyond its first `of_file` bytes.
-    fn read_file(&self, of_file: u64, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    /// Reads from the file, and zeros beyond its first `file_bytes` bytes.
+    fn read_file(&self, file_bytes: u64, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let (stored, beyond) =
-            out.split_at_mut(of_file.saturating_sub(offset).min(out.len() as u64) as usize);
+            out.split_at_mut(file_bytes.saturating_sub(offset).min(out.len() as u64) as usize);
         beyond.fill(0);
         self.file.read_exact_at(stored, offset)
     }
 }
 
-/// Blocks that some bytes touch: the offset of each, its common range, and that range in the bytes.
-fn blocks_of(
-    offset: u64,
-    length: usize,
-) -> impl Iterator<Item = (u64, Range<usize>, Range<usize>)> {
+/// Overlap of a buffer with one block.
+struct Overlap {
+    /// Offset of the block in the file.
+    block: u64,
+    in_block: Range<usize>,
+    in_buffer: Range<usize>,
+}
+
+/// Blocks that a buffer at this offset touches.
+fn blocks_of(offset: u64, length: usize) -> impl Iterator<Item = Overlap> {
     let end = offset + length as u64;
     (offset - offset % BLOCK_BYTES..end)
         .step_by(BLOCK_BYTES as usize)
         .map(move |block| {
-            let (from, to) = (offset.max(block), end.min(block + BLOCK_BYTES));
-            (
+            let from = offset.max(block);
+            let to = end.min(block + BLOCK_BYTES);
+            Overlap {
                 block,
-                (from - block) as usize..(to - block) as usize,
-                (from - offset) as usize..(to - offset) as usize,
-            )
+                in_block: (from - block) as usize..(to - block) as usize,
+                in_buffer: (from - offset) as usize..(to - offset) as usize,
+            }
         })
 }
 
@@ -79,11 +85,12 @@ impl StorageBackend for Overlay {
         if offset.saturating_add(out.len() as u64) > changes.length {
             return Err(BackendError::Io(io::ErrorKind::UnexpectedEof.into()));
         }
-        self.read_file(changes.of_file, offset, out)
+
+        self.read_file(changes.file_bytes, offset, out)
             .map_err(BackendError::Io)?;
-        for (block, in_block, in_out) in blocks_of(offset, out.len()) {
-            if let Some(changed) = changes.blocks.get(&block) {
-                out[in_out].copy_from_slice(&changed[in_block]);
+        for overlap in blocks_of(offset, out.len()) {
+            if let Some(changed) = changes.blocks.get(&overlap.block) {
+                out[overlap.in_buffer].copy_from_slice(&changed[overlap.in_block]);
             }
         }
         Ok(())
@@ -91,7 +98,9 @@ impl StorageBackend for Overlay {
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let mut changes = self.changes.lock();
-        (changes.length, changes.of_file) = (length, changes.of_file.min(length));
+        changes.length = length;
+        changes.file_bytes = changes.file_bytes.min(length);
+
         changes.blocks.retain(|block, _| *block < length);
         if let Some(last) = changes.blocks.get_mut(&(length - length % BLOCK_BYTES)) {
             last[(length % BLOCK_BYTES) as usize..].fill(0);
@@ -105,18 +114,19 @@ impl StorageBackend for Overlay {
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let changes = &mut *self.changes.lock();
-        for (block, in_block, in_data) in blocks_of(offset, data.len()) {
-            let changed = match changes.blocks.entry(block) {
+        for overlap in blocks_of(offset, data.len()) {
+            let changed = match changes.blocks.entry(overlap.block) {
                 Entry::Occupied(changed) => changed.into_mut(),
                 Entry::Vacant(place) => {
                     let mut stored = vec![0; BLOCK_BYTES as usize];
-                    self.read_file(changes.of_file, block, &mut stored)
+                    self.read_file(changes.file_bytes, overlap.block, &mut stored)
                         .map_err(BackendError::Io)?;
                     place.insert(stored)
                 }
             };
-            changed[in_block].copy_from_slice(&data[in_data]);
+            changed[overlap.in_block].copy_from_slice(&data[overlap.in_buffer]);
         }
+
         changes.length = changes.length.max(offset + data.len() as u64);
         Ok(())
     }

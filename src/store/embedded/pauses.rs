@@ -1,6 +1,6 @@
 //! Pause of the embedded store, as one of its callers knows it.
 //!
-//! Only a word of the store's node begins a pause. So callers wait for a node that restarts, and
+//! Only a message of the store's node begins a pause. So callers wait for a node that restarts, and
 //! fail at once for one that has died.
 
 use std::time::Duration;
@@ -27,6 +27,13 @@ struct PauseRecord {
     stop: Option<Pause>,
 }
 
+/// Planned stop of the store's node.
+pub(super) struct AnnouncedStop {
+    pub(super) at: Instant,
+    /// Incarnation of the file that the stop has ended, if known.
+    pub(super) incarnation: Option<u64>,
+}
+
 impl Pauses {
     fn running(&self) -> Option<PauseRecord> {
         self.0
@@ -40,10 +47,13 @@ impl Pauses {
             .map(|record| record.stop.unwrap_or(Pause { stopped: None }))
     }
 
-    /// Time and incarnation of the planned stop that calls wait for.
-    pub(super) fn stop(&self) -> Option<(Instant, Option<u64>)> {
-        self.running()
-            .and_then(|record| Some((record.began, record.stop?.stopped)))
+    /// Planned stop that calls wait for.
+    pub(super) fn stop(&self) -> Option<AnnouncedStop> {
+        let record = self.running()?;
+        Some(AnnouncedStop {
+            at: record.began,
+            incarnation: record.stop?.stopped,
+        })
     }
 
     /// Whether the store has paused for longer than calls wait.
@@ -59,6 +69,7 @@ impl Pauses {
         self.0.send_if_modified(|record| {
             record.take_if(|record| record.generation != generation);
             let is_new = record.is_none();
+
             let record = record.get_or_insert(PauseRecord {
                 generation,
                 began: now,
@@ -125,7 +136,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_ends_soon_after_the_last_refusal_and_is_never_longer_than_its_limit() {
-        let (pauses, began) = (Pauses::default(), Instant::now());
+        let pauses = Pauses::default();
+        let began = Instant::now();
         pauses.note_refusal(1);
         pauses.over().await;
         assert!(began.elapsed() < 2 * REFUSAL_LASTS && !pauses.is_overdue());
@@ -145,7 +157,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stop_that_is_noted_again_does_not_begin_again() {
-        let (pauses, at) = (Pauses::default(), Instant::now());
+        let pauses = Pauses::default();
+        let at = Instant::now();
         pauses.note_stop(1, at, Some(7));
         pauses.note_refusal(1);
         assert_eq!(pauses.current(), Some(Pause { stopped: Some(7) }));

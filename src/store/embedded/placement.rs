@@ -12,6 +12,8 @@ use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
 
+use super::error::LookupError;
+
 /// Longest wait for the addresses of the directory nodes.
 const MEMBERS_WITHIN: Duration = Duration::from_millis(2500);
 
@@ -27,7 +29,7 @@ pub(crate) trait Placement: Debug + Send + Sync {
     fn confirm(&self) -> BoxFuture<'_, Result<(), FreshnessError>>;
 
     /// Peer address of a node, or the reason why it is not known.
-    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, String>>;
+    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, LookupError>>;
 
     /// Planned stop that a directory node knows of.
     fn planned_stop(&self) -> BoxFuture<'_, Option<PlannedStop>>;
@@ -56,19 +58,20 @@ impl Placement for ClusterChoice {
         self.view.refresh(LINEARIZE_MAX)
     }
 
-    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, String>> {
+    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, LookupError>> {
         Box::pin(async move {
             let Ok(Answer::Cluster(cluster)) = self
                 .directory
                 .ask(DirectoryRequest::Cluster, MEMBERS_WITHIN)
                 .await
             else {
-                return Err(String::from("no directory node tells its address"));
+                return Err(LookupError::NoAnswer);
             };
+
             let member = cluster.members.into_iter().find(|member| member.id == node);
             member
                 .map(|member| member.peer)
-                .ok_or_else(|| String::from("it is no member of the cluster"))
+                .ok_or(LookupError::NoMember)
         })
     }
 

@@ -32,11 +32,13 @@ fn created_ns(path: &Path) -> io::Result<u64> {
     Ok(clock::created_ns(&fs::metadata(path)?).unwrap_or(0))
 }
 
+/// Checkpoint and creation time in the name of a receipt.
 fn parse(name: &str) -> Option<(Checkpoint, u64)> {
     let mut numbers = name
         .strip_prefix(PREFIX)?
         .split('-')
         .map(|digits| u64::from_str_radix(digits, 16).ok());
+
     Some((
         Checkpoint {
             incarnation: numbers.next()??,
@@ -66,9 +68,10 @@ pub(super) fn all_in(dir: &Path) -> io::Result<Vec<FormerReceipt>> {
 
 /// Removes the receipts of a store that has left the folder.
 pub(super) fn remove_all_in(dir: &Path) -> io::Result<()> {
-    all_in(dir)?
-        .iter()
-        .try_for_each(|receipt| fs::remove_file(&receipt.path))
+    for receipt in all_in(dir)? {
+        fs::remove_file(&receipt.path)?;
+    }
+    Ok(())
 }
 
 impl Receipt {
@@ -85,9 +88,10 @@ impl Receipt {
             path,
         };
         receipt.advance(checkpoint)?;
-        former
-            .iter()
-            .try_for_each(|former| fs::remove_file(&former.path))?;
+
+        for former in former {
+            fs::remove_file(&former.path)?;
+        }
         Ok(receipt)
     }
 

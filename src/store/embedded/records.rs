@@ -2,14 +2,11 @@
 //!
 //! Values are postcard. Numbers in keys are big-endian, so that keys sort by them.
 
-use redb::{ReadableTable, Table, TableDefinition};
+use redb::{ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use switchboard_wire::store_link::Checkpoint;
-use switchboard_wire::stored::{Link, Position};
-
-use super::copy::OutgoingCopy;
-use super::ledger::Ledger;
+use switchboard_wire::stored::{Entry, Link, Position};
 
 /// Version of the records. A file of a later version is left alone.
 pub(super) const FORMAT: u32 = 1;
@@ -30,9 +27,6 @@ pub(super) const HEAD: u8 = b'H';
 
 /// Length of the part of a [`due_key`] before the key of its record.
 pub(super) const DUE_PREFIX: usize = 9;
-
-/// Bytes that a record takes beside its key and value.
-const RECORD_OVERHEAD: u64 = 16;
 
 /// State of the whole file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +52,7 @@ pub(super) struct Head {
     pub(super) position: Position,
     /// Era of the latest access.
     pub(super) era: u64,
-    /// Position before the oldest message, and the time of that message.
-    pub(super) oldest: Option<(Position, u64)>,
+    pub(super) oldest: Option<OldestMessage>,
     pub(super) count: u64,
     /// Size of all bodies.
     pub(super) bytes: u64,
@@ -70,6 +63,23 @@ pub(super) struct Head {
     pub(super) due_ms: u64,
     #[serde(deserialize_with = "extra_or_default")]
     pub(super) extra: HeadExtra,
+}
+
+/// Oldest message of a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OldestMessage {
+    /// Position before the message.
+    pub(super) previous: Position,
+    pub(super) at_ms: u64,
+}
+
+impl OldestMessage {
+    pub(super) fn of(entry: &Entry) -> Self {
+        Self {
+            previous: entry.link.previous(),
+            at_ms: entry.at_ms,
+        }
+    }
 }
 
 /// End of a [`Head`]. Release 0.3.0 ignores these bytes, and writes heads without them.
@@ -113,6 +123,7 @@ pub(super) fn heads<'t>(
     let first = head_key(prefix);
     // UTF-8 never has this byte.
     let end = [&first[..], &[0xff]].concat();
+
     let range: redb::Range<'t, Raw, Raw> =
         table.range(from.clamp(&first[..], &end[..])..&end[..])?;
     Ok(range.map(|found| {
@@ -154,39 +165,4 @@ pub(super) fn get<T: DeserializeOwned>(
         .get(key)?
         .map(|value| decode(value.value()))
         .transpose()
-}
-
-/// Table of a write transaction, which keeps [`FileState::bytes`] and the [`Ledger`] up to date.
-pub(super) struct Records<'a> {
-    pub(super) table: Table<'a, Raw, Raw>,
-    pub(super) state: &'a mut FileState,
-    pub(super) ledger: &'a mut Ledger,
-    /// Running copy, which has to learn of every change.
-    pub(super) copy: Option<&'a mut OutgoingCopy>,
-}
-
-impl Records<'_> {
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), redb::Error> {
-        self.copy.iter_mut().for_each(|copy| copy.note(key));
-        let former = self.table.insert(key, value)?;
-        let former = former.as_ref().map(|former| former.value());
-        self.ledger.replace(key, former, Some(value))?;
-        let freed = former.map_or(0, |former| size(key, former));
-        self.state.bytes = (self.state.bytes + size(key, value)).saturating_sub(freed);
-        Ok(())
-    }
-
-    pub(super) fn remove(&mut self, key: &[u8]) -> Result<(), redb::Error> {
-        self.copy.iter_mut().for_each(|copy| copy.note(key));
-        let former = self.table.remove(key)?;
-        let former = former.as_ref().map(|former| former.value());
-        self.ledger.replace(key, former, None)?;
-        let freed = former.map_or(0, |former| size(key, former));
-        self.state.bytes = self.state.bytes.saturating_sub(freed);
-        Ok(())
-    }
-}
-
-fn size(key: &[u8], value: &[u8]) -> u64 {
-    (key.len() + value.len()) as u64 + RECORD_OVERHEAD
 }

@@ -16,10 +16,10 @@ use switchboard_push::view::View;
 use tokio::time::Instant;
 
 use super::eviction::HEADS_PER_RECORD;
-use super::ledger::{AppUse, account_of, prefix_of};
+use super::ledger::{AppUsage, account_of, prefix_of};
 use super::records::{Head, heads, stream_key};
 use super::streams::{NOTHING, StreamWriter, expiry_max_ms};
-use crate::selected::split_generation;
+use crate::generation::split_generation;
 
 /// Shortest time between two comparisons of all apps with their rules.
 pub(super) const PLAN_EVERY: Duration = Duration::from_millis(200);
@@ -59,13 +59,13 @@ enum Verdict {
 
 /// Rules that are at least as new as all heads up to a stamp.
 #[derive(Debug, Default)]
-struct Judge {
+struct FencedRules {
     rules: Arc<MessageRules>,
     by_generation: BTreeMap<u64, Arc<AppRules>>,
     stamp: u64,
 }
 
-impl Judge {
+impl FencedRules {
     fn adopt(&mut self, rules: Arc<MessageRules>, stamp: u64) {
         if !Arc::ptr_eq(&self.rules, &rules) {
             self.by_generation = rules
@@ -73,7 +73,8 @@ impl Judge {
                 .map(|of_app| (of_app.generation, Arc::clone(of_app)))
                 .collect();
         }
-        (self.rules, self.stamp) = (rules, stamp);
+        self.rules = rules;
+        self.stamp = stamp;
     }
 
     fn verdict(&self, app: &str) -> Verdict {
@@ -82,6 +83,7 @@ impl Judge {
         else {
             return Verdict::Keep;
         };
+
         let of_app = self
             .by_generation
             .get(&generation)
@@ -109,14 +111,30 @@ struct Pass {
     has_skipped: bool,
 }
 
+/// Time, with the latest stamp of any head at that time.
+#[derive(Debug, Clone, Copy)]
+struct Fence {
+    at: Instant,
+    stamp: u64,
+}
+
+impl Fence {
+    fn now(stamp: u64) -> Self {
+        Self {
+            at: Instant::now(),
+            stamp,
+        }
+    }
+}
+
 /// State of the review of all apps.
 #[derive(Debug, Default)]
 pub(super) struct Review {
-    fence: Option<(Instant, u64)>,
-    /// Current rules, which the judge gets only after a fence.
+    fence: Option<Fence>,
+    /// Current rules, which apply only after a fence.
     latest: Arc<MessageRules>,
-    judge: Judge,
-    /// Time of the fence up to which the judge decides.
+    fenced: FencedRules,
+    /// Time of the fence that `fenced` was confirmed after.
     judged: Option<Instant>,
     /// Latest pass of each app.
     passes: BTreeMap<Arc<str>, Pass>,
@@ -144,6 +162,7 @@ impl Review {
             .store()
             .is_some_and(|store| store.generation == of_store);
         let generation = StreamName::generation_of(app).filter(|_| is_current);
+
         let found = self
             .latest
             .apps()
@@ -157,50 +176,54 @@ impl Review {
     pub(super) fn follow(
         &mut self,
         rules: Option<ConfirmedRules>,
-        apps: &BTreeMap<Arc<str>, AppUse>,
+        apps: &BTreeMap<Arc<str>, AppUsage>,
         stamp: u64,
     ) {
         let Some(ConfirmedRules { rules, confirmed }) = rules else {
             *self = Self::default();
             return;
         };
+
         self.latest = Arc::clone(&rules);
         self.is_shared = rules
             .apps()
             .filter(|of_app| !of_app.rules.is_empty())
             .nth(1)
             .is_some();
-        let (at, fenced) = *self.fence.get_or_insert((Instant::now(), stamp));
-        if confirmed >= at + PLAN_EVERY {
-            (self.fence, self.judged) = (Some((Instant::now(), stamp)), Some(at));
-            self.judge.adopt(rules, fenced);
+
+        let fence = *self.fence.get_or_insert(Fence::now(stamp));
+        if confirmed >= fence.at + PLAN_EVERY {
+            self.fence = Some(Fence::now(stamp));
+            self.judged = Some(fence.at);
+            self.fenced.adopt(rules, fence.stamp);
             self.plan(apps);
         }
     }
 
-    fn plan(&mut self, apps: &BTreeMap<Arc<str>, AppUse>) {
+    fn plan(&mut self, apps: &BTreeMap<Arc<str>, AppUsage>) {
         self.passes.retain(|app, _| apps.contains_key(app));
         for app in apps.keys() {
-            let verdict = self.judge.verdict(app);
+            let verdict = self.fenced.verdict(app);
             let is_current = |pass: &Pass| {
-                pass.verdict == verdict
-                    && (pass.next.is_some() || !(pass.has_skipped || verdict == Verdict::Remove))
+                let needs_another = pass.has_skipped || verdict == Verdict::Remove;
+                pass.verdict == verdict && (pass.next.is_some() || !needs_another)
             };
-            if verdict != Verdict::Keep && !self.passes.get(app).is_some_and(is_current) {
-                let pass = Pass {
-                    verdict,
-                    next: Some(Vec::new()),
-                    has_skipped: false,
-                };
-                if self
-                    .passes
-                    .insert(Arc::clone(app), pass)
-                    .is_none_or(|former| former.next.is_none())
-                {
-                    self.queue.push_back(Arc::clone(app));
-                }
+            if verdict == Verdict::Keep || self.passes.get(app).is_some_and(is_current) {
+                continue;
+            }
+
+            let pass = Pass {
+                verdict,
+                next: Some(Vec::new()),
+                has_skipped: false,
+            };
+            let former = self.passes.insert(Arc::clone(app), pass);
+            let is_queued = former.is_some_and(|former| former.next.is_some());
+            if !is_queued {
+                self.queue.push_back(Arc::clone(app));
             }
         }
+
         self.queue.retain(|app| apps.contains_key(app));
     }
 }
@@ -213,10 +236,11 @@ impl StreamWriter<'_> {
         {
             let mut pass = self.records.ledger.review.passes[&app].clone();
             budget = self.take_turn(&app, &mut pass, budget)?;
+
             let review = &mut self.records.ledger.review;
-            review
-                .queue
-                .extend(pass.next.is_some().then(|| Arc::clone(&app)));
+            if pass.next.is_some() {
+                review.queue.push_back(Arc::clone(&app));
+            }
             review.passes.insert(app, pass);
         }
         Ok(self.records.ledger.review.is_due())
@@ -228,8 +252,9 @@ impl StreamWriter<'_> {
         let next = heads(&self.records.table, &prefix_of(app), &from)?.take(TURN_HEADS + 1);
         let found = next.collect::<Result<Vec<_>, Error>>()?;
         let looks = found.len() / HEADS_PER_RECORD + 1;
+
         for (place, (name, head)) in found.into_iter().enumerate() {
-            if place == TURN_HEADS || !self.judge(&name, head, pass, &mut budget)? {
+            if place == TURN_HEADS || !self.apply_verdict(&name, head, pass, &mut budget)? {
                 pass.next = Some(name);
                 break;
             }
@@ -238,37 +263,39 @@ impl StreamWriter<'_> {
     }
 
     /// Applies the verdict to a stream. Returns whether the budget was enough.
-    fn judge(
+    fn apply_verdict(
         &mut self,
         name: &[u8],
         mut head: Head,
         pass: &mut Pass,
         budget: &mut u64,
     ) -> Result<bool, Error> {
-        let judge = &self.records.ledger.review.judge;
+        let fenced = &self.records.ledger.review.fenced;
+        // Without limits, the whole stream is removed.
         let limits = match &pass.verdict {
             Verdict::Keep => return Ok(true),
             Verdict::Remove => None,
-            Verdict::Limit(of_app) => match judge.limits(of_app, name) {
+            Verdict::Limit(of_app) => match fenced.limits(of_app, name) {
                 Some(limits) if head.differs_from(limits, self.now_ms) => Some(limits),
                 // Without a rule, a position is of no use.
                 None if account_of(&head).is_none() => None,
                 _ => return Ok(true),
             },
         };
-        if head.extra.stamp > judge.stamp {
+
+        if head.extra.stamp > fenced.stamp {
             pass.has_skipped = true;
             return Ok(true);
         }
+
         *budget -= self.trim(&mut head, limits.unwrap_or(NOTHING), *budget)?;
         if let Some(limits) = limits {
-            (head.age_s, head.expires_ms) = (
-                limits.age_s,
-                head.expires_ms.min(expiry_max_ms(limits, self.now_ms)),
-            );
+            head.age_s = limits.age_s;
+            head.expires_ms = head.expires_ms.min(expiry_max_ms(limits, self.now_ms));
         } else {
             *budget -= self.forget_keys(&mut head, 0, *budget)?;
         }
+
         let is_done = *budget > 0;
         if is_done && limits.is_none() {
             self.remove_head(name, &head)?;

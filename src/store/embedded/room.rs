@@ -4,12 +4,10 @@
 //! Shares matter only near the limit. A party below its share then still gets room, if necessary
 //! from the largest party beside it. Every other party is refused, and loses nothing for that.
 
-use std::sync::Arc;
-
 use switchboard_directory::limits::SHARES;
 use switchboard_wire::stored::{StoreError, sender_of};
 
-use super::ledger::{Account, AppUse, Ledger, Owner};
+use super::ledger::{Account, AppAccount, AppUsage, LargeStream, Ledger};
 use super::records::FileState;
 
 /// Default of `--message-store-max-size`.
@@ -31,6 +29,12 @@ const IDLE_PART_MIN: u64 = 32;
 
 /// Bytes of disk that one byte of a record may take, in pages that are half full.
 const DISK_FACTOR: u64 = 2;
+
+/// Quarters of the disk reserve that stay free: after any write, after a replacement that grows,
+/// and after a message that makes the store larger than ever.
+const QUARTERS_MIN: u64 = 6;
+const QUARTERS_SPARE: u64 = 7;
+const QUARTERS_GROWTH: u64 = 8;
 
 /// Remedies that every admin of an app has.
 const REMEDIES: &str = "lower the limits of the message rules, or delete streams that `switchboard messages streams` lists";
@@ -58,8 +62,10 @@ pub(super) struct Room {
 pub(super) struct Demand<'a> {
     pub(super) app: &'a str,
     pub(super) account: u32,
-    /// Account and charge of its stream, if that exists.
-    pub(super) stream: Option<(Account, u64)>,
+    /// Account of its stream so far; `None` for an idle or a new stream.
+    pub(super) stream_account: Account,
+    /// Room of its stream; 0 for a new one.
+    pub(super) stream_bytes: u64,
     pub(super) size: u64,
 }
 
@@ -71,38 +77,40 @@ fn share(whole: u64, largest: u64) -> u64 {
 }
 
 /// Whether the idle streams of an app give way to its messages.
-fn has_idle_to_spare(app: &AppUse, size: u64) -> bool {
+fn has_idle_to_spare(app: &AppUsage, size: u64) -> bool {
     app.bytes_of(None) > (app.bytes / SHARES as u64).max(size)
 }
 
 /// Account that gives way to a message whose sender is below its share of the app, or else whose
 /// account is below its share of the sender. So a sender gains nothing by many rules.
-fn larger_account(
-    app: &AppUse,
-    &Demand {
+fn larger_account(app: &AppUsage, demand: &Demand<'_>) -> Option<u32> {
+    let Demand {
         account,
-        stream,
+        stream_account: former,
+        stream_bytes,
         size,
         ..
-    }: &Demand<'_>,
-) -> Option<u32> {
-    let (senders, (former, stream_bytes)) = (app.senders(), stream.unwrap_or_default());
-    let (own, largest) = (
-        senders
-            .get(&sender_of(account))
-            .copied()
-            .unwrap_or_default(),
-        senders.values().max()?,
-    );
+    } = *demand;
+    let senders = app.senders();
+    let own = senders
+        .get(&sender_of(account))
+        .copied()
+        .unwrap_or_default();
+    let top = senders.values().max()?;
+
     // The message brings its stream along.
     let added = |has_stream: bool| size + if has_stream { 0 } else { stream_bytes };
     let sender_bytes = own.bytes + added(former.map(sender_of) == Some(sender_of(account)));
     let account_bytes = app.bytes_of(Some(account)) + added(former == Some(account));
+
     // An unknown account may be the same as the other one.
-    if account != 0 && largest.largest.1 != 0 && sender_bytes <= share(app.bytes, largest.bytes) {
-        return Some(largest.largest.1);
+    if account == 0 {
+        return None;
     }
-    (account != 0 && account_bytes <= share(own.bytes, own.largest.0)).then_some(own.largest.1)
+    if top.largest.account != 0 && sender_bytes <= share(app.bytes, top.bytes) {
+        return Some(top.largest.account);
+    }
+    (account_bytes <= share(own.bytes, own.largest.bytes)).then_some(own.largest.account)
 }
 
 impl Room {
@@ -142,6 +150,7 @@ impl Room {
                 ledger.app(app).map_or(0, |used| used.bytes)
             )));
         }
+
         self.for_message(state, size)
     }
 
@@ -155,6 +164,7 @@ impl Room {
         if !ledger.review.is_shared || state.bytes + size <= self.unreserved() {
             return Vec::new();
         }
+
         let refused = ledger
             .apps()
             .filter(|used| !self.finds_room(used, state, ledger, size));
@@ -176,7 +186,7 @@ impl Room {
                 .all(|used| self.finds_room(used, state, ledger, size))
     }
 
-    fn finds_room(&self, app: &AppUse, state: &FileState, ledger: &Ledger, size: u64) -> bool {
+    fn finds_room(&self, app: &AppUsage, state: &FileState, ledger: &Ledger, size: u64) -> bool {
         self.is_within_share(&app.app, state, ledger, size) || has_idle_to_spare(app, size)
     }
 
@@ -189,7 +199,7 @@ impl Room {
     ) -> bool {
         let fits = self.check_overdraft(state, ledger, growth).is_ok();
         if growth == 0 {
-            self.check_disk(state.bytes, 6).is_ok()
+            self.check_disk(state.bytes, QUARTERS_MIN).is_ok()
         } else {
             fits && self.has_spare_disk(state)
         }
@@ -201,34 +211,37 @@ impl Room {
         state: &FileState,
         ledger: &Ledger,
         demand: &Demand<'_>,
-    ) -> Option<Owner> {
+    ) -> Option<AppAccount> {
         let Demand {
-            app, stream, size, ..
+            app,
+            stream_bytes,
+            size,
+            ..
         } = *demand;
         if !self.may_lend(state, ledger) {
             return None;
         }
+
         if self.is_within_share(app, state, ledger, size) {
-            return ledger
-                .largest_app()
-                .map(|largest| (Arc::clone(&largest.app), largest.largest_account().0));
+            let largest = ledger.largest_app()?;
+            let (account, _) = largest.largest_account();
+            return Some(AppAccount::new(&largest.app, account));
         }
+
         let own = ledger.app(app)?;
         if has_idle_to_spare(own, size) {
-            return Some((Arc::clone(&own.app), None));
+            return Some(AppAccount::new(&own.app, None));
         }
         if let Some(larger) = larger_account(own, demand) {
-            return Some((Arc::clone(&own.app), Some(larger)));
+            return Some(AppAccount::new(&own.app, Some(larger)));
         }
-        let ((largest, used), (_, stream_bytes)) =
-            (own.largest_account(), stream.unwrap_or_default());
+
         // Anybody can create streams, so only a huge one gives way to others.
-        let is_huge = |(bytes, _): &(u64, _)| {
-            *bytes > own.bytes / SHARES as u64 && stream_bytes + size <= share(own.bytes, *bytes)
-        };
-        used.largest_stream()
-            .is_some_and(is_huge)
-            .then(|| (Arc::clone(&own.app), largest))
+        let (account, used) = own.largest_account();
+        let LargeStream { bytes, .. } = *used.largest_stream()?;
+        let is_huge =
+            bytes > own.bytes / SHARES as u64 && stream_bytes + size <= share(own.bytes, bytes);
+        is_huge.then(|| AppAccount::new(&own.app, account))
     }
 
     /// Checks that another head fits, and names the idle streams whose place it has to take. A
@@ -237,12 +250,13 @@ impl Room {
         &self,
         state: &FileState,
         ledger: &Ledger,
-    ) -> Result<Option<Owner>, StoreError> {
-        self.check_disk(state.bytes, 6)?;
+    ) -> Result<Option<AppAccount>, StoreError> {
+        self.check_disk(state.bytes, QUARTERS_MIN)?;
         let fits = self.check_size(
             state.bytes,
             self.size_max.saturating_add(self.size_max / HEADS_PART),
         );
+
         let is_tight = fits.is_err() || !self.has_spare_disk(state);
         if is_tight
             && ledger.idle_bytes > state.bytes / IDLE_PART_MIN
@@ -264,20 +278,21 @@ impl Room {
         } else {
             state.bytes
         };
-        let [own, largest] =
-            [ledger.app(app), ledger.largest_app()].map(|used| used.map_or(0, |used| used.bytes));
+
+        let own = ledger.app(app).map_or(0, |used| used.bytes);
+        let largest = ledger.largest_app().map_or(0, |used| used.bytes);
         own + size <= share(whole, largest)
     }
 
     /// Whether a record may come before its room is free.
     fn may_lend(&self, state: &FileState, ledger: &Ledger) -> bool {
         ledger.evictions.owed <= self.size_max / OVERDRAFT_PART
-            && self.check_disk(state.bytes, 6).is_ok()
+            && self.check_disk(state.bytes, QUARTERS_MIN).is_ok()
     }
 
     /// Whether the file may grow, and still leaves disk for the records that replace others.
     fn has_spare_disk(&self, state: &FileState) -> bool {
-        self.check_disk(state.bytes, 7).is_ok()
+        self.check_disk(state.bytes, QUARTERS_SPARE).is_ok()
     }
 
     fn check_size(&self, bytes: u64, bytes_max: u64) -> Result<(), StoreError> {
@@ -306,17 +321,21 @@ impl Room {
     }
 
     fn check_disk_for_message(&self, state: &FileState, bytes: u64) -> Result<(), StoreError> {
-        self.check_disk(bytes, if bytes <= state.bytes_peak { 6 } else { 8 })
+        let quarters = if bytes <= state.bytes_peak {
+            QUARTERS_MIN
+        } else {
+            QUARTERS_GROWTH
+        };
+        self.check_disk(bytes, quarters)
     }
 
     /// Checks that a store of this size leaves this many quarters of the reserve free.
     fn check_disk(&self, bytes: u64, quarters: u64) -> Result<(), StoreError> {
         let unmeasured = bytes.saturating_sub(self.bytes_before) * DISK_FACTOR;
-        if self.disk.free
-            < (self.disk.reserve / 4)
-                .saturating_mul(quarters)
-                .saturating_add(unmeasured)
-        {
+        let needed = (self.disk.reserve / 4)
+            .saturating_mul(quarters)
+            .saturating_add(unmeasured);
+        if self.disk.free < needed {
             return Err(StoreError::Full(format!(
                 "the disk of the message store has {} bytes free, and the store leaves twice the --disk-reserve to the \
                  log; free some space there",

@@ -1,4 +1,4 @@
-//! Stream of another process to the embedded store of this node.
+//! Peer link of another process to the embedded store of this node.
 
 use std::future::pending;
 use std::io;
@@ -18,7 +18,7 @@ use super::engine::weight;
 use super::host::Host;
 use super::worker::Answer;
 
-/// Maximum weight of the requests of one stream that have no answer yet. The node reads on when
+/// Maximum weight of the requests of one link that have no answer yet. The node reads on when
 /// some are answered.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 
@@ -31,11 +31,11 @@ const WRITE_STALL: Duration = Duration::from_secs(5);
 /// Longest wait of a node that stops for the requests that it has accepted.
 const FINISH_WITHIN: Duration = Duration::from_millis(600);
 
-/// Serves requests until the stream ends. When the node stops, it answers the requests that it has
+/// Serves requests until the link ends. When the node stops, it answers the requests that it has
 /// accepted, sends [`STOP_NOTICE`], and ignores all others.
 ///
 /// # Errors
-/// If the stream breaks, or the caller sends something else.
+/// If the link breaks, or the caller sends something else.
 pub async fn serve(
     host: &Arc<Host>,
     version: u8,
@@ -46,7 +46,8 @@ pub async fn serve(
     let (submitted, mut unanswered) = mpsc::channel(ANSWERS_MAX);
     let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_BYTES));
     let knows_pauses = version >= STORE_MOVES;
-    let _awaited = knows_pauses.then(|| host.streams.token());
+    let _awaited = knows_pauses.then(|| host.links.token());
+
     let reading = async {
         loop {
             let next = tokio::select! {
@@ -62,38 +63,38 @@ pub async fn serve(
             else {
                 return Ok(());
             };
+
             let operation = operation.received();
             let permit = Arc::clone(&in_flight)
                 .acquire_many_owned(weight(&operation))
                 .await;
-            let answer = before_the_end(host, host.submit(seen, operation).await, knows_pauses);
+            let answer = answer_before_stop(host, host.submit(seen, operation).await, knows_pauses);
+            let response = async move {
+                let result = answer.await;
+                (StoreResponse { id, result }, permit)
+            };
             // The receiver lives as long as this future.
-            let _ = submitted
-                .send(async move {
-                    (
-                        StoreResponse {
-                            id,
-                            result: answer.await,
-                        },
-                        permit,
-                    )
-                })
-                .await;
+            let _ = submitted.send(response).await;
         }
+
         drop(submitted);
         // A socket that closes with unread bytes sends a reset, which may overtake the notice.
         while reader.next::<StoreRequest>().await?.is_some() {}
         Ok(())
     };
+
     let answering = async {
         let mut waiting = FuturesUnordered::new();
         loop {
             tokio::select! {
                 Some(answer) = unanswered.recv() => waiting.push(answer),
-                Some((response, _permit)) = waiting.next() => drop(answers.send(framed::encode(&response)).await),
+                Some((response, _permit)) = waiting.next() => {
+                    let _ = answers.send(framed::encode(&response)).await;
+                }
                 else => break,
             }
         }
+
         let notice = StoreResponse {
             id: STOP_NOTICE,
             result: Err(StoreError::Paused(String::new())),
@@ -101,6 +102,7 @@ pub async fn serve(
         drop(answers.send(framed::encode(&notice)).await);
         pending().await
     };
+
     tokio::select! {
         read = reading => read,
         written = framed::write_all(writer, &mut unwritten, WRITE_STALL) => written,
@@ -109,7 +111,7 @@ pub async fn serve(
 }
 
 /// Answer that is there in time for the notice of a stop, in a form that the caller reads.
-async fn before_the_end(
+async fn answer_before_stop(
     host: &Host,
     answer: impl Future<Output = Answer>,
     knows_pauses: bool,
@@ -123,6 +125,7 @@ async fn before_the_end(
         answer = answer => answer,
         () = end => Err(StoreError::Unknown(String::from("the message store has stopped before its disk answered"))),
     };
+
     match answer {
         Err(StoreError::Paused(why)) if !knows_pauses => Err(StoreError::Unavailable(why)),
         answer => answer,

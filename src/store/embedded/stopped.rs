@@ -12,9 +12,10 @@ use redb::{Database, Error, ReadOnlyTable, ReadableDatabase, StorageBackend};
 use switchboard_runtime::clock;
 use switchboard_wire::store_backup::{Export, ExportCursor, ExportPage};
 
+use super::error::FileError;
 use super::export;
-use super::file::{CACHE_BYTES, NAME, OpenError, guarded, stored_state};
-use super::folder::{ARRIVED, LEFT};
+use super::file::{CACHE_BYTES, catch_panic, stored_state};
+use super::folder::{ARRIVED, LEFT, NAME};
 use super::overlay::Overlay;
 use super::receipt::{self, Receipt};
 use super::records::{FileState, Raw, STATE_KEY, TABLE, encode};
@@ -25,27 +26,30 @@ const NAMES: [&str; 3] = [NAME, ARRIVED, LEFT];
 
 /// Reason why the file of a stopped node can't be read or copied.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {why}", file.display())]
-pub struct StoppedStoreError {
-    file: PathBuf,
-    why: String,
+pub enum StoppedStoreError {
+    /// A running node has this file open.
+    #[error("{}: a node uses this file; stop it first", .0.display())]
+    InUse(PathBuf),
+    /// The user of this process may not access this path.
+    #[error("{path}: {1}; run the command as the user of the node", path = .0.display())]
+    PermissionDenied(PathBuf, #[source] io::Error),
+    /// The file at this path is damaged or of a later release, or its disk fails.
+    #[error("{path}: {1}", path = .0.display())]
+    File(PathBuf, #[source] FileError),
 }
 
-fn failed(file: &Path, error: &OpenError) -> StoppedStoreError {
-    let why = match error {
-        OpenError::Database(Error::DatabaseAlreadyOpen) => {
-            String::from("a node uses this file; stop it first")
+impl StoppedStoreError {
+    fn new(path: &Path, error: FileError) -> Self {
+        let path = path.to_owned();
+        match error {
+            FileError::Database(Error::DatabaseAlreadyOpen) => Self::InUse(path),
+            FileError::Database(Error::Io(error))
+                if error.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                Self::PermissionDenied(path, error)
+            }
+            error => Self::File(path, error),
         }
-        OpenError::Database(Error::Io(error))
-            if error.kind() == io::ErrorKind::PermissionDenied =>
-        {
-            format!("{error}; run the command as the user of the node")
-        }
-        error => error.to_string(),
-    };
-    StoppedStoreError {
-        file: file.to_owned(),
-        why,
     }
 }
 
@@ -80,6 +84,7 @@ impl StoppedStore {
                 .max_by_key(|entry| entry.metadata().and_then(|file| file.modified()).ok())
                 .map(fs::DirEntry::path)
         };
+
         NAMES.into_iter().find_map(named)
     }
 
@@ -88,10 +93,10 @@ impl StoppedStore {
     /// # Errors
     /// If a node uses the file, or the file is damaged, unreadable or of a later release.
     pub fn open(path: &Path) -> Result<Self, StoppedStoreError> {
-        guarded(|| Self::verified(path)).map_err(|error| failed(path, &error))
+        catch_panic(|| Self::verified(path)).map_err(|error| StoppedStoreError::new(path, error))
     }
 
-    fn verified(path: &Path) -> Result<Self, OpenError> {
+    fn verified(path: &Path) -> Result<Self, FileError> {
         let (lock, database) = open_unchanged(path)?;
         let state = stored_state(&database)?;
         let mut store = Self {
@@ -101,6 +106,7 @@ impl StoppedStore {
             generation: 0,
             _lock: lock,
         };
+
         if store.state.is_some() {
             store.generation = export::latest_generation(&store.table()?)?;
         }
@@ -119,12 +125,13 @@ impl StoppedStore {
         if self.state.is_none() {
             return Ok(ExportPage::default());
         }
+
         let export = Export {
             generation: self.generation,
             from,
         };
-        guarded(|| Ok(export::page(&self.table()?, &export)?))
-            .map_err(|error| failed(&self.path, &error))
+        catch_panic(|| Ok(export::page(&self.table()?, &export)?))
+            .map_err(|error| StoppedStoreError::new(&self.path, error))
     }
 
     /// Copies the store into a new folder. Returns whether its streams go on there without a gap:
@@ -133,10 +140,10 @@ impl StoppedStore {
     /// # Errors
     /// If a disk fails or is full. The new folder is removed then.
     pub fn copy_to(&self, dir: &Path) -> Result<bool, StoppedStoreError> {
-        guarded(|| Ok(self.copy(dir)?)).map_err(|error| {
+        catch_panic(|| Ok(self.copy(dir)?)).map_err(|error| {
             // The caller gets the first error.
             drop(fs::remove_dir_all(dir));
-            failed(dir, &error)
+            StoppedStoreError::new(dir, error)
         })
     }
 
@@ -145,8 +152,10 @@ impl StoppedStore {
         let Some(state) = &self.state else {
             return Ok(true);
         };
+
         let draft = dir.join("store.draft");
         fs::copy(&self.path, &draft)?;
+
         let is_current = self.is_current(state)?;
         // No file was created at 0, so the first start begins an era then.
         let created_ns = if is_current {
@@ -154,6 +163,7 @@ impl StoppedStore {
         } else {
             Some(0)
         };
+
         let database = Database::builder()
             .set_cache_size(CACHE_BYTES)
             .open(&draft)?;
@@ -167,16 +177,15 @@ impl StoppedStore {
         )?;
         transaction.commit()?;
         drop(database);
+
         File::open(&draft)?.sync_all()?;
         fs::rename(&draft, dir.join(NAME))?;
-        state
-            .checkpoints
-            .first()
-            .map(|checkpoint| Receipt::replace(dir, *checkpoint, &[]))
-            .transpose()?;
-        [dir, &dir.join("..")]
-            .into_iter()
-            .try_for_each(|folder| File::open(folder)?.sync_all())?;
+        if let Some(checkpoint) = state.checkpoints.first() {
+            Receipt::replace(dir, *checkpoint, &[])?;
+        }
+        for folder in [dir, &dir.join("..")] {
+            File::open(folder)?.sync_all()?;
+        }
         Ok(is_current)
     }
 
@@ -190,6 +199,7 @@ impl StoppedStore {
                     && checkpoint.commit >= found.checkpoint.commit
             })
         };
+
         Ok(self.path.ends_with(NAME)
             && (state.created_ns.is_none() || state.created_ns == created_ns)
             && receipts
@@ -204,6 +214,7 @@ fn open_unchanged(path: &Path) -> Result<(FileBackend, Database), Error> {
     if matches!(lock.try_lock_shared_range(Unbounded, Unbounded), Ok(false)) {
         return Err(Error::DatabaseAlreadyOpen);
     }
+
     let overlay = Overlay::new(File::open(path)?)?;
     let database = Database::builder()
         .set_cache_size(CACHE_BYTES)

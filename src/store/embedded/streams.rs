@@ -10,10 +10,11 @@ use switchboard_wire::survey::app_part;
 
 use super::ledger::{self, Ledger, MESSAGE_BYTES};
 use super::records::{
-    DUE_PREFIX, HEAD, Head, HeadExtra, KeyRecord, Raw, Records, decode, due_key, encode, get,
+    DUE_PREFIX, HEAD, Head, HeadExtra, KeyRecord, OldestMessage, Raw, decode, due_key, encode, get,
     head_key, idempotency_key, message_key,
 };
 use super::room::{Demand, Room};
+use super::transaction::Records;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -36,7 +37,7 @@ pub(super) const NOTHING: Retention = Retention {
 impl Head {
     /// Whether the oldest message has to go.
     fn exceeds(&self, limits: Retention, now_ms: u64) -> bool {
-        self.oldest.is_some_and(|(_, at_ms)| {
+        self.oldest.is_some_and(|OldestMessage { at_ms, .. }| {
             self.count > limits.count.into()
                 || self.bytes > limits.bytes.into()
                 || at_ms + ms(limits.age_s) <= now_ms
@@ -62,7 +63,7 @@ impl Head {
     /// Time at which a sweep has something to remove.
     fn next_expiry_ms(&self) -> u64 {
         self.oldest
-            .map_or(self.expires_ms, |(_, at_ms)| at_ms + ms(self.age_s))
+            .map_or(self.expires_ms, |oldest| oldest.at_ms + ms(self.age_s))
     }
 }
 
@@ -108,15 +109,25 @@ pub(super) fn is_sweep_due(
     Ok(ledger.evictions.is_due() || ledger.review.is_due() || first_due(table, now_ms)?.is_some())
 }
 
-/// First [`due_key`] that is due, and its value.
+/// Record that tells a sweep to look at a head or an idempotency key.
+struct DueRecord {
+    /// Its [`due_key`].
+    due: Vec<u8>,
+    /// For an idempotency key, the [`head_key`] of the stream.
+    name: Vec<u8>,
+}
+
 fn first_due(
     table: &impl ReadableTable<Raw, Raw>,
     now_ms: u64,
-) -> Result<Option<[Vec<u8>; 2]>, Error> {
+) -> Result<Option<DueRecord>, Error> {
     let first = between(table, &due_key(0, &[]), &due_key(now_ms + 1, &[]))?
         .next()
         .transpose()?;
-    Ok(first.map(|(key, value)| [key.value().to_vec(), value.value().to_vec()]))
+    Ok(first.map(|(key, value)| DueRecord {
+        due: key.value().to_vec(),
+        name: value.value().to_vec(),
+    }))
 }
 
 pub(super) fn between<'t>(
@@ -141,7 +152,7 @@ fn messages<'t>(
 }
 
 fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Result<Page, Error> {
-    let oldest = head.oldest.map_or(head.position, |(position, _)| position);
+    let oldest = head.oldest.map_or(head.position, |oldest| oldest.previous);
     let mut page = Page {
         oldest,
         head: head.position,
@@ -150,6 +161,7 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
     if read.count_max == 0 || head.count == 0 {
         return Ok(page);
     }
+
     let from = match read.from {
         ReadFrom::After(offset) => offset.saturating_add(1),
         ReadFrom::Last(0) => return Ok(page),
@@ -163,6 +175,7 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
             None => 0,
         },
     };
+
     let mut bytes = 0;
     for found in messages(table, head, from)?.take(read.count_max as usize) {
         let entry: Entry = decode(found?.1.value())?;
@@ -194,6 +207,7 @@ impl StreamWriter<'_> {
         } = append;
         let name = head_key(&stream.key);
         let stored = get::<Head>(&self.records.table, &name)?;
+
         if let (Some(head), Some(key)) = (&stored, key)
             && let Some(first) =
                 get::<KeyRecord>(&self.records.table, &idempotency_key(head.number, &key.id))?
@@ -205,40 +219,39 @@ impl StreamWriter<'_> {
                 Err(StoreError::KeyReused)
             });
         }
-        let (app, size) = (app_part(&stream.key), (body.len() + ENTRY_OVERHEAD) as u64);
-        let payer =
-            match self
-                .room
-                .for_message_of(app, self.records.state, self.records.ledger, size)
-            {
-                Ok(()) => None,
-                Err(_) if self.is_replacement(stored.as_ref(), append)? => None,
-                Err(full) => {
-                    let stream = stored
-                        .as_ref()
-                        .map(|head| (ledger::account_of(head), ledger::charge(&name, head)));
-                    let demand = Demand {
-                        app,
-                        account: *account,
-                        stream,
-                        size,
-                    };
-                    let Some(payer) =
-                        self.room
-                            .payer(self.records.state, self.records.ledger, &demand)
-                    else {
-                        return Ok(Err(full));
-                    };
-                    Some(payer)
-                }
+
+        let app = app_part(&stream.key);
+        let size = (body.len() + ENTRY_OVERHEAD) as u64;
+        let fits = self
+            .room
+            .for_message_of(app, self.records.state, self.records.ledger, size);
+        let mut payer = None;
+        if let Err(full) = fits
+            && !self.is_replacement(stored.as_ref(), append)?
+        {
+            let demand = Demand {
+                app,
+                account: *account,
+                stream_account: stored.as_ref().and_then(ledger::account_of),
+                stream_bytes: stored
+                    .as_ref()
+                    .map_or(0, |head| ledger::charge(&name, head)),
+                size,
             };
-        let (bytes_before, mut head) = (
-            self.records.state.bytes,
-            self.accessed(stored, stream.retention),
-        );
+            payer = self
+                .room
+                .payer(self.records.state, self.records.ledger, &demand);
+            if payer.is_none() {
+                return Ok(Err(full));
+            }
+        }
+
+        let bytes_before = self.records.state.bytes;
+        let mut head = self.accessed(stored, stream.retention);
         if *account != 0 {
             head.extra.account = *account;
         }
+
         let link = Link {
             position: position_at(head.position.offset + 1),
             previous_tag: head.position.tag,
@@ -252,22 +265,23 @@ impl StreamWriter<'_> {
             &message_key(head.number, link.position.offset),
             &encode(&entry),
         )?;
-        head.oldest.get_or_insert((head.position, self.now_ms));
-        (head.position, head.count, head.bytes) = (
-            link.position,
-            head.count + 1,
-            head.bytes + body.len() as u64,
-        );
+
+        head.oldest.get_or_insert(OldestMessage {
+            previous: head.position,
+            at_ms: self.now_ms,
+        });
+        head.position = link.position;
+        head.count += 1;
+        head.bytes += body.len() as u64;
         if let Some(key) = key {
             self.remember(&name, &mut head, key, link)?;
         }
+
         self.trim(&mut head, stream.retention, u64::MAX)?;
         self.save(&name, &mut head)?;
         if let Some(payer) = payer {
-            self.take_room(
-                &payer,
-                self.records.state.bytes.saturating_sub(bytes_before),
-            )?;
+            let growth = self.records.state.bytes.saturating_sub(bytes_before);
+            self.take_room(&payer, growth)?;
         }
         Ok(Ok(link))
     }
@@ -275,12 +289,15 @@ impl StreamWriter<'_> {
     /// Whether a message pushes enough older ones out of its stream for a full store to take it.
     fn is_replacement(&self, stored: Option<&Head>, append: &Append) -> Result<bool, Error> {
         let Some(head) = stored else { return Ok(false) };
-        let (limits, body) = (append.stream.retention, append.body.len() as u64);
+        let limits = append.stream.retention;
+        let body = append.body.len() as u64;
         let key = append
             .key
             .as_ref()
             .map_or(0, |key| ledger::key_charge(&append.stream.key, &key.id));
-        let (size, mut freed) = (body + MESSAGE_BYTES + key, 0);
+        let size = body + MESSAGE_BYTES + key;
+        let mut freed = 0;
+
         let mut after = Head {
             count: head.count + 1,
             bytes: head.bytes + body,
@@ -288,13 +305,16 @@ impl StreamWriter<'_> {
         };
         for found in messages(&self.records.table, head, 0)? {
             let entry: Entry = decode(found?.1.value())?;
-            after.oldest = Some((entry.link.previous(), entry.at_ms));
+            after.oldest = Some(OldestMessage::of(&entry));
             if freed >= size || !after.exceeds(limits, self.now_ms) {
                 break;
             }
-            (after.count, after.bytes) = (after.count - 1, after.bytes - entry.body.len() as u64);
+
+            after.count -= 1;
+            after.bytes -= entry.body.len() as u64;
             freed += entry.body.len() as u64 + MESSAGE_BYTES;
         }
+
         Ok(freed > 0
             && self.room.takes_replacement(
                 self.records.state,
@@ -311,11 +331,10 @@ impl StreamWriter<'_> {
         key: &AppendKey,
         link: Link,
     ) -> Result<(), Error> {
-        let (record, expires_ms) = (
-            idempotency_key(head.number, &key.id),
-            self.now_ms + ms(key.memory_s),
-        );
+        let record = idempotency_key(head.number, &key.id);
+        let expires_ms = self.now_ms + ms(key.memory_s);
         let bytes_before = self.records.state.bytes;
+
         self.records.put(
             &record,
             &encode(&KeyRecord {
@@ -339,6 +358,7 @@ impl StreamWriter<'_> {
                 Err(full) => return Ok(Err(full)),
             }
         }
+
         let mut head = self.accessed(stored, read.stream.retention);
         self.trim(&mut head, read.stream.retention, u64::MAX)?;
         self.save(&name, &mut head)?;
@@ -351,12 +371,14 @@ impl StreamWriter<'_> {
         let Some(stored) = get::<Head>(&self.records.table, &name)? else {
             return Ok(0);
         };
+
         // A stream without a rule comes with the widest limits, which must not prolong its life.
         let life = Retention {
             age_s: stored.age_s.min(stream.retention.age_s),
             ..stream.retention
         };
         let mut head = self.accessed(Some(stored), life);
+
         self.trim(&mut head, stream.retention, u64::MAX)?;
         let deleted = self.trim(&mut head, NOTHING, u64::MAX)?;
         self.save(&name, &mut head)?;
@@ -366,14 +388,18 @@ impl StreamWriter<'_> {
     /// Removes about `budget` records for each cause: expiry, changed rules and apps, and the
     /// shares of others. Returns whether more are due.
     pub(super) fn sweep(&mut self, budget: u64) -> Result<bool, Error> {
-        Ok(self.review(budget)? | self.expire(budget)? | self.evict(budget)?)
+        let has_reviews = self.review(budget)?;
+        let has_expired = self.expire(budget)?;
+        let has_debts = self.evict(budget)?;
+        Ok(has_reviews || has_expired || has_debts)
     }
 
     fn expire(&mut self, mut budget: u64) -> Result<bool, Error> {
-        while let Some([due, name]) = first_due(&self.records.table, self.now_ms)? {
+        while let Some(DueRecord { due, name }) = first_due(&self.records.table, self.now_ms)? {
             if budget == 0 {
                 return Ok(true);
             }
+
             let record = &due[DUE_PREFIX..];
             if record.starts_with(&[HEAD]) {
                 self.records.remove(&due)?;
@@ -387,21 +413,21 @@ impl StreamWriter<'_> {
     }
 
     fn sweep_key(&mut self, due: &[u8], name: &[u8]) -> Result<(), Error> {
-        let (record, bytes_before) = (&due[DUE_PREFIX..], self.records.state.bytes);
+        let record = &due[DUE_PREFIX..];
+        let bytes_before = self.records.state.bytes;
         self.records.remove(due)?;
         if get::<KeyRecord>(&self.records.table, record)?
             .is_some_and(|key| key.expires_ms <= self.now_ms)
         {
             self.records.remove(record)?;
         }
+
         let head = get::<Head>(&self.records.table, name)?;
         if let Some(mut head) =
             head.filter(|head| record.starts_with(&idempotency_key(head.number, "")))
         {
-            head.extra.key_bytes = head
-                .extra
-                .key_bytes
-                .saturating_sub(bytes_before - self.records.state.bytes);
+            let freed = bytes_before - self.records.state.bytes;
+            head.extra.key_bytes = head.extra.key_bytes.saturating_sub(freed);
             self.save(name, &mut head)?;
         }
         Ok(())
@@ -411,12 +437,15 @@ impl StreamWriter<'_> {
         let Some(mut head) = get::<Head>(&self.records.table, name)? else {
             return Ok(0);
         };
+
         let by_age = Retention {
             count: u32::MAX,
             age_s: head.age_s,
             bytes: u32::MAX,
         };
         let removed = self.trim(&mut head, by_age, budget)?;
+
+        // The caller has removed the due key, so `save` has to write another one.
         head.due_ms = u64::MAX;
         if head.oldest.is_none() && head.expires_ms <= self.now_ms {
             self.records.remove(name)?;
@@ -428,7 +457,8 @@ impl StreamWriter<'_> {
 
     /// Head after an access: it exists, belongs to this era, and lives long enough.
     pub(super) fn accessed(&mut self, stored: Option<Head>, limits: Retention) -> Head {
-        let (state, clock) = (&mut *self.records.state, self.now_ms * 1000);
+        let state = &mut *self.records.state;
+        let clock = self.now_ms * 1000;
         let mut head = stored.unwrap_or_else(|| {
             state.streams += 1;
             Head {
@@ -444,16 +474,20 @@ impl StreamWriter<'_> {
                 extra: HeadExtra::default(),
             }
         });
+
         if head.era != state.era {
-            (head.era, head.position) =
-                (state.era, position_at(clock.max(head.position.offset + 1)));
+            head.era = state.era;
+            head.position = position_at(clock.max(head.position.offset + 1));
         }
+
         let needed_ms = self.now_ms + life_ms(limits);
         if head.expires_ms < needed_ms {
             // With this margin, reads write a head at most once a day, and not all heads at once.
             head.expires_ms = needed_ms + DAY_MS + random::below(DAY_MS);
         }
-        (head.age_s, head.extra.stamp) = (limits.age_s, self.records.ledger.stamp + 1);
+
+        head.age_s = limits.age_s;
+        head.extra.stamp = self.records.ledger.stamp + 1;
         head
     }
 
@@ -467,17 +501,20 @@ impl StreamWriter<'_> {
         if !head.exceeds(limits, self.now_ms) {
             return Ok(0);
         }
-        let (mut removed, mut first) = (0, self.first_message(head)?);
-        while let Some(entry) =
-            first.filter(|_| removed < count_max && head.exceeds(limits, self.now_ms))
+
+        let mut removed = 0;
+        let mut first = self.first_message(head)?;
+        while let Some(entry) = first
+            && removed < count_max
+            && head.exceeds(limits, self.now_ms)
         {
             self.records
                 .remove(&message_key(head.number, entry.link.position.offset))?;
-            (head.count, head.bytes) = (head.count - 1, head.bytes - entry.body.len() as u64);
+            head.count -= 1;
+            head.bytes -= entry.body.len() as u64;
+
             first = self.first_message(head)?;
-            head.oldest = first
-                .as_ref()
-                .map(|next| (next.link.previous(), next.at_ms));
+            head.oldest = first.as_ref().map(OldestMessage::of);
             removed += 1;
         }
         Ok(removed)

@@ -14,10 +14,9 @@ pub(super) fn survey(
     table: &impl ReadableTable<Raw, Raw>,
     query: &SurveyQuery,
 ) -> Result<Survey, Error> {
-    let (mut survey, from) = (
-        Survey::default(),
-        head_key(query.cursor.as_deref().unwrap_or_default()),
-    );
+    let mut survey = Survey::default();
+    let from = head_key(query.cursor.as_deref().unwrap_or_default());
+
     for (count, found) in heads(table, &query.prefix, &from)?.enumerate() {
         let (name, head) = found?;
         let key = stream_key(&name).to_owned();
@@ -25,14 +24,13 @@ pub(super) fn survey(
             survey.next = Some(key);
             break;
         }
-        survey.add(
-            StreamSize {
-                key,
-                messages: head.count,
-                bytes: charge(&name, &head),
-            },
-            query.count_max,
-        );
+
+        let size = StreamSize {
+            key,
+            messages: head.count,
+            bytes: charge(&name, &head),
+        };
+        survey.add(size, query.count_max);
     }
     Ok(survey)
 }

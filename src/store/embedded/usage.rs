@@ -26,13 +26,12 @@ impl Refusals {
         else {
             return;
         };
-        let refused = appends
-            .iter()
-            .zip(results)
-            .filter(|(_, result)| matches!(result, Err(StoreError::Full(_))));
-        self.bytes = refused
-            .map(|(append, _)| (append.body.len() + ENTRY_OVERHEAD) as u64)
-            .fold(self.bytes, u64::max);
+
+        for (append, result) in appends.iter().zip(results) {
+            if matches!(result, Err(StoreError::Full(_))) {
+                self.bytes = self.bytes.max((append.body.len() + ENTRY_OVERHEAD) as u64);
+            }
+        }
     }
 
     pub(super) fn usage(&mut self, state: &FileState, ledger: &Ledger, room: &Room) -> Usage {
@@ -44,9 +43,11 @@ impl Refusals {
             .filter(|_| !room.has_idle_room(state, ledger, wanted));
         let refusal = refusal.map(|error| error.to_string());
         let full_apps = room.apps_without_room(state, ledger, wanted);
+
         if refusal.is_none() && full_apps.is_empty() {
             self.bytes = 0;
         }
+
         Usage {
             bytes: state.bytes,
             bytes_max: Some(room.size_max),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge};
-use redb::Error;
+use redb::{Database, Error};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::store_link::{Checkpoint, StoreOperation, StoreOutcome};
@@ -13,11 +13,13 @@ use switchboard_wire::stored::{StoreError, Usage};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use super::custody::Custody;
-use super::engine::EngineSettings;
+use super::copy::IncomingCopy;
+use super::error::{EngineError, FileError};
 use super::export;
-use super::file::{NAME, StoreFile, guarded};
+use super::file::{StoreFile, catch_panic};
+use super::folder::NAME;
 use super::room::Room;
+use super::settings::EngineSettings;
 use super::streams::{self, StreamWriter};
 use super::survey::survey;
 use super::usage::Refusals;
@@ -51,31 +53,74 @@ impl Job {
     }
 }
 
+fn fail_all(jobs: Vec<Job>, error: &StoreError) {
+    for job in jobs {
+        job.finish(Err(error.clone()));
+    }
+}
+
+/// Progress of a move or a compaction on the store's thread.
+#[derive(Default)]
+pub(super) struct MoveState {
+    /// Whether the thread may open the file and answer requests.
+    pub(super) serves: bool,
+    pub(super) incoming: Option<IncomingCopy>,
+    /// Complete copy, which needs no check while it stays open.
+    pub(super) arrived: Option<Database>,
+}
+
+/// Latest failure of the file.
+pub(super) struct FileFailure {
+    at: Instant,
+    cause: Arc<FileError>,
+}
+
+impl FileFailure {
+    pub(super) fn error(&self) -> EngineError {
+        EngineError::File(Arc::clone(&self.cause))
+    }
+}
+
+/// Size of the records at the last two ticks, in bytes.
+struct SizeSamples {
+    earlier: u64,
+    later: u64,
+    /// Time of the later sample.
+    at: Instant,
+}
+
+impl SizeSamples {
+    fn new(bytes: u64) -> Self {
+        Self {
+            earlier: bytes,
+            later: bytes,
+            at: Instant::now(),
+        }
+    }
+}
+
 /// Owner of the file. All its methods block.
-pub(super) struct Worker {
+pub(super) struct FileWorker {
     pub(super) file: Option<StoreFile>,
-    pub(super) custody: Custody,
+    pub(super) move_state: MoveState,
     pub(super) settings: Arc<EngineSettings>,
-    /// Time and description of the latest failure of the file.
-    pub(super) failure: Option<(Instant, String)>,
+    pub(super) failure: Option<FileFailure>,
     failures: LogThrottle,
     next_sweep: Instant,
-    /// Size of the records at the last two ticks, and the time of the later one.
-    sizes: ([u64; 2], Instant),
+    sizes: SizeSamples,
     refusals: Refusals,
 }
 
-impl Worker {
+impl FileWorker {
     pub(super) fn new(settings: Arc<EngineSettings>) -> Self {
-        let (now, failures) = (Instant::now(), LogThrottle::default());
         Self {
             settings,
-            custody: Custody::default(),
+            move_state: MoveState::default(),
             file: None,
             failure: None,
-            failures,
-            next_sweep: now,
-            sizes: ([0; 2], now),
+            failures: LogThrottle::default(),
+            next_sweep: Instant::now(),
+            sizes: SizeSamples::new(0),
             refusals: Refusals::default(),
         }
     }
@@ -91,40 +136,36 @@ impl Worker {
         if sweeps {
             self.next_sweep = Instant::now() + SWEEP_EVERY;
         }
-        if !self.custody.serves {
+
+        if !self.move_state.serves {
             let pause = StoreError::Paused(String::from(
                 "the message store finishes a move or a compaction",
             ));
-            return jobs
-                .into_iter()
-                .for_each(|job| job.finish(Err(pause.clone())));
+            return fail_all(jobs, &pause);
         }
         let mut file = match self.file.take().map_or_else(|| self.open(), Ok) {
             Ok(file) => file,
-            Err(why) => {
-                return jobs
-                    .into_iter()
-                    .for_each(|job| job.finish(Err(StoreError::Unavailable(why.clone()))));
-            }
+            Err(error) => return fail_all(jobs, &error.into()),
         };
+
         jobs.retain(|job| !job.answer.is_closed());
         file.ledger.follow((self.settings.rules)());
         let room = self.room(file.state.bytes);
-        match guarded(|| serve(&mut file, &mut jobs, room, sweeps, &mut self.refusals)) {
+
+        match catch_panic(|| serve(&mut file, &mut jobs, room, sweeps, &mut self.refusals)) {
             Ok(is_sweep_unfinished) => {
                 if is_sweep_unfinished {
                     self.next_sweep = Instant::now();
                 }
                 if sweeps || file.new_eras > 0 {
-                    self.show(&mut file);
+                    self.export_metrics(&mut file);
                     file.first_appends.expire();
                 }
                 self.file = Some(file);
             }
             Err(error) => {
-                let why = self.fail(&error);
-                jobs.into_iter()
-                    .for_each(|job| job.finish(Err(StoreError::Unknown(why.clone()))));
+                let error = self.note_failure(error.into());
+                fail_all(jobs, &StoreError::Unknown(error.to_string()));
                 // Closing a damaged file may panic again.
                 let _ = catch_unwind(AssertUnwindSafe(|| drop(file)));
             }
@@ -148,63 +189,70 @@ impl Worker {
 
     /// Closes the file of a store that has left this node.
     pub(super) fn close(&mut self) {
-        self.custody.serves = false;
+        self.move_state.serves = false;
         if self.file.take().is_some() {
             gauge!("switchboard_store_size_bytes", "process" => Arc::clone(&self.settings.process))
                 .set(0);
         }
     }
 
-    fn open(&mut self) -> Result<StoreFile, String> {
-        if let Some((_, why)) = self
-            .failure
-            .as_ref()
-            .filter(|(at, _)| at.elapsed() < REOPEN_PAUSE)
+    fn open(&mut self) -> Result<StoreFile, EngineError> {
+        if let Some(failure) = &self.failure
+            && failure.at.elapsed() < REOPEN_PAUSE
         {
-            return Err(why.clone());
+            return Err(failure.error());
         }
+
         let began = Instant::now();
-        let opened = match self.custody.arrived.take() {
-            Some(database) => guarded(|| StoreFile::of(database, &self.settings.dir)),
+        let opened = match self.move_state.arrived.take() {
+            Some(database) => catch_panic(|| StoreFile::of(database, &self.settings.dir)),
             None => StoreFile::open(&self.settings.dir),
         };
-        let file = opened.map_err(|error| self.fail(&error))?;
-        let (dir, bytes) = (self.settings.dir.display(), file.state.bytes);
+        let file = opened.map_err(|error| self.note_failure(error))?;
+
+        let dir = self.settings.dir.display();
+        let bytes = file.state.bytes;
         tracing::info!(%dir, bytes, took_ms = clock::millis(began.elapsed()), "the message store is open");
-        self.sizes = ([bytes; 2], Instant::now());
+        self.sizes = SizeSamples::new(bytes);
         Ok(file)
     }
 
-    fn fail(&mut self, error: &dyn std::error::Error) -> String {
+    fn note_failure(&mut self, error: FileError) -> EngineError {
         if self.failures.is_due() {
             let file = self.settings.dir.join(NAME);
             tracing::error!(%error, file = %file.display(), "the message store can't use its file, and keeps trying");
         }
-        let why = format!("the message store can't use its file: {error}");
-        self.failure = Some((Instant::now(), why.clone()));
-        why
+
+        let failure = FileFailure {
+            at: Instant::now(),
+            cause: Arc::new(error),
+        };
+        self.failure.insert(failure).error()
     }
 
     fn room(&mut self, bytes: u64) -> Room {
-        let ([earlier, later], at) = &mut self.sizes;
-        if at.elapsed() >= SWEEP_EVERY {
-            (*earlier, *later, *at) = (*later, bytes, Instant::now());
+        let sizes = &mut self.sizes;
+        if sizes.at.elapsed() >= SWEEP_EVERY {
+            sizes.earlier = sizes.later;
+            sizes.later = bytes;
+            sizes.at = Instant::now();
         }
+
         Room {
             size_max: self.settings.size_max,
             disk: (self.settings.disk)(),
-            bytes_before: *earlier.min(later),
+            bytes_before: sizes.earlier.min(sizes.later),
         }
     }
 
-    fn show(&self, file: &mut StoreFile) {
+    fn export_metrics(&self, file: &mut StoreFile) {
         let process = || Arc::clone(&self.settings.process);
         gauge!("switchboard_store_size_bytes", "process" => process()).set(file.state.bytes as f64);
         gauge!("switchboard_store_size_max_bytes", "process" => process())
             .set(self.settings.size_max as f64);
         counter!("switchboard_store_eras_total", "process" => process())
             .increment(std::mem::take(&mut file.new_eras));
-        file.ledger.evictions.show(&self.settings.process);
+        file.ledger.evictions.export_metrics(&self.settings.process);
     }
 }
 
@@ -222,16 +270,19 @@ fn serve(
     for seen in jobs.iter().filter_map(|job| job.seen) {
         has_changed |= file.compare(seen);
     }
+
     // A caller forgets its checkpoint with the answer, so its consequences are synced first.
     if !has_changed {
         answer_reads(file, jobs, now_ms, || {
             refusals.usage(&file.state, &file.ledger, &room)
         })?;
     }
+
     let mut sweeps = sweeps && streams::is_sweep_due(&file.snapshot()?, &file.ledger, now_ms)?;
     if jobs.is_empty() && !sweeps {
         return Ok(false);
     }
+
     let mut outcomes = Vec::with_capacity(jobs.len());
     file.write(|records| {
         let mut writer = StreamWriter {
@@ -239,11 +290,15 @@ fn serve(
             room,
             now_ms,
         };
-        sweeps = sweeps && writer.sweep(SWEEP_RECORDS)?;
-        jobs.iter().try_for_each(|job| {
-            apply(&mut writer, &job.operation, refusals).map(|outcome| outcomes.push(outcome))
-        })
+        if sweeps {
+            sweeps = writer.sweep(SWEEP_RECORDS)?;
+        }
+        for job in jobs.iter() {
+            outcomes.push(apply(&mut writer, &job.operation, refusals)?);
+        }
+        Ok(())
     })?;
+
     for (job, outcome) in jobs.drain(..).zip(outcomes) {
         refusals.note(&job.operation, &outcome);
         file.first_appends.note(&job.operation, &outcome);
@@ -275,6 +330,7 @@ fn answer_reads(
         .iter()
         .map(outcome)
         .collect::<Result<Vec<_>, Error>>()?;
+
     for (job, outcome) in std::mem::take(jobs).into_iter().zip(outcomes) {
         match outcome {
             Some(outcome) => job.finish(Ok((outcome, file.checkpoint()))),

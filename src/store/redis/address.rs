@@ -26,6 +26,7 @@ impl FromStr for RedisAddress {
                 &*percent_decode_str(value).decode_utf8_lossy(),
             ))
         };
+
         let is_other = |pair: &&str| {
             !pair.is_empty() && !pair.starts_with(CERTIFICATE) && !pair.starts_with(KEY)
         };
@@ -39,6 +40,7 @@ impl FromStr for RedisAddress {
         } else {
             format!("{start}?{others}").parse()
         }?;
+
         // An ignored parameter might have asked for encryption, or for another database.
         if matches!(address.location, Location::Tcp(_)) && !others.is_empty() {
             return Err(format!(
@@ -47,11 +49,13 @@ impl FromStr for RedisAddress {
                 address.shown
             ));
         }
+
         match (file(CERTIFICATE), file(KEY)) {
             (None, None) => Ok(Self(Dialer::new(address))),
             (Some(certificate), Some(key)) => Dialer::new(address)
                 .with_certificate(certificate, key)
-                .map(Self),
+                .map(Self)
+                .map_err(|error| error.to_string()),
             _ => Err(format!(
                 "{}: ssl_certfile and ssl_keyfile go together",
                 address.shown

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::ledger::Record;
 use super::walk::UNLIMITED;
-use crate::selected::split_generation;
+use crate::generation::split_generation;
 
 /// Interval between two writes of a record that has not changed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(30);
@@ -75,17 +75,19 @@ impl Claims {
                     .extend(words.filter_map(StreamName::generation_of));
             }
         }
+
         self.live = rules
             .apps()
             .map(|of_app| (of_app.generation, Arc::clone(of_app)))
             .collect();
-        for generation in known
-            .into_iter()
-            .filter(|generation| !self.live.contains_key(generation))
-        {
-            self.removed.entry(generation).or_insert_with(Instant::now);
+        for generation in known {
+            if !self.live.contains_key(&generation) {
+                self.removed.entry(generation).or_insert_with(Instant::now);
+            }
         }
-        (self.rules, self.updated) = (rules, Some(Instant::now()));
+
+        self.rules = rules;
+        self.updated = Some(Instant::now());
     }
 
     /// Text for the record of the cluster.
@@ -124,17 +126,18 @@ impl Claims {
     /// Verdict on a stream that existed before the rules were confirmed.
     pub(super) fn verdict(&self, key: &str) -> Verdict {
         let (of_store, key) = split_generation(key);
-        let (
-            Some(StreamName {
-                generation,
-                kind,
-                name,
-            }),
-            Some(store),
-        ) = (StreamName::parse(key), self.rules.store())
+        let Some(StreamName {
+            generation,
+            kind,
+            name,
+        }) = StreamName::parse(key)
         else {
             return Verdict::Foreign;
         };
+        let Some(store) = self.rules.store() else {
+            return Verdict::Foreign;
+        };
+
         match self.live.get(&generation) {
             None if !self.removed.contains_key(&generation) => Verdict::Foreign,
             _ if self.disputed.contains(&generation) => Verdict::Disputed,

@@ -11,7 +11,7 @@ use switchboard_redis::{Dialer, Location};
 use switchboard_wire::stored::StoreError;
 
 use super::cluster::Cluster;
-use super::errors::{self, NO_ANSWER, about, explained};
+use super::errors::{self, NO_ANSWER, Unreachable, about, explained};
 use super::master::Master;
 use super::script::Call;
 use super::session::Session;
@@ -78,14 +78,13 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Value, StoreError> {
         let master = self.master(call.keys.slot(), deadline).await?;
-        let (mut route, mut tries) = (
-            Route {
-                master,
-                is_asking: false,
-                lacks_script: false,
-            },
-            0,
-        );
+        let mut route = Route {
+            master,
+            is_asking: false,
+            lacks_script: false,
+        };
+        let mut tries = 0;
+
         loop {
             let session = route
                 .master
@@ -100,9 +99,12 @@ impl Client {
                 Ok(Err(error)) => error,
                 Err(_) => return Err(StoreError::Unknown(about(&route.master.shown, NO_ANSWER))),
             };
+
+            // A read changes nothing, so it may be repeated after a broken connection.
             let is_lost_read = call.is_read() && error.code().is_none() && tries == 0;
             let has_time = deadline.left() >= RETRY_TIME_MIN;
-            if !(self.reroute(&mut route, &session, &error) || (is_lost_read && has_time)) {
+            let is_rerouted = self.reroute(&mut route, &session, &error);
+            if !(is_rerouted || (is_lost_read && has_time)) {
                 return Err(errors::of_call(&route.master.shown, &error));
             }
             if !has_time {
@@ -111,6 +113,7 @@ impl Client {
                     &explained(&error),
                 )));
             }
+
             tries += 1;
             if tries >= PROMPT_TRIES {
                 Deadline::after(RETRY_PAUSE).passed().await;
@@ -119,11 +122,11 @@ impl Client {
     }
 
     /// Error for a master that is not reached. A Cluster may have replaced it.
-    fn down(&self, why: String) -> StoreError {
+    fn down(&self, why: Unreachable) -> StoreError {
         if let Self::Cluster(cluster) = self {
-            cluster.doubt();
+            cluster.request_refresh();
         }
-        StoreError::Unavailable(why)
+        why.into()
     }
 
     /// Prepares another try, if the error proves that the call did not run and that one may help.
@@ -138,8 +141,9 @@ impl Client {
                     .redirect_node()
                     .and_then(|(address, _)| cluster.redirected(&route.master, address));
                 let Some(master) = target else { return false };
-                (route.master, route.is_asking) = (master, code == "ASK");
-                cluster.doubt();
+                route.master = master;
+                route.is_asking = code == "ASK";
+                cluster.request_refresh();
             }
             _ => return false,
         }

@@ -13,21 +13,31 @@ use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::errors::{NO_ANSWER, about, explained};
+use super::errors::{ConnectError, Unreachable};
 use super::master::Master;
 use super::script::number;
 use super::session::CHECK_TIMEOUT;
 
-/// Interval between two requests for the slots, unless a caller has doubts.
+/// Interval between two requests for the slots, unless a caller asks for an earlier one.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 const LAST_SLOT: u16 = 16_383;
 
 /// Slots with their nodes, the master first.
-type Shard = (RangeInclusive<u16>, Vec<Host>);
+struct Shard {
+    slots: RangeInclusive<u16>,
+    hosts: Vec<Host>,
+}
 
-/// Masters ordered by their slots, or a sentence about the failure to learn them.
-type SlotTable = Result<Vec<(RangeInclusive<u16>, Arc<Master>)>, String>;
+/// Slots with their master.
+#[derive(Clone)]
+struct SlotRange {
+    slots: RangeInclusive<u16>,
+    master: Arc<Master>,
+}
+
+/// Masters ordered by their slots, or the failure to learn them.
+type SlotTable = Result<Vec<SlotRange>, Unreachable>;
 
 pub(super) struct Cluster {
     nodes: Arc<Nodes>,
@@ -40,7 +50,7 @@ struct Nodes {
     dialer: Dialer,
     /// Masters in the table, and the targets of redirections since its last refresh.
     masters: Lock<Vec<Arc<Master>>>,
-    doubt: Notify,
+    refresh_wanted: Notify,
 }
 
 impl Cluster {
@@ -49,11 +59,12 @@ impl Cluster {
         let nodes = Arc::new(Nodes {
             dialer: dialer.clone(),
             masters: Lock::default(),
-            doubt: Notify::new(),
+            refresh_wanted: Notify::new(),
         });
         let (sender, table) = watch::channel(None);
         let mut refresher = JoinSet::new();
         refresher.spawn(refresh(Arc::clone(&nodes), seeds, sender));
+
         Self {
             nodes,
             table,
@@ -61,31 +72,35 @@ impl Cluster {
         }
     }
 
-    /// Master of a slot, or a sentence about the failure.
+    /// Master of a slot.
     pub(super) async fn master(
         &self,
         slot: u16,
         deadline: Deadline,
-    ) -> Result<Arc<Master>, String> {
+    ) -> Result<Arc<Master>, Unreachable> {
         if self.table.borrow().is_none() {
             let _ = deadline.limit(self.table.clone().changed()).await;
         }
-        let failure = |cause: &str| about(&self.nodes.dialer.to_string(), cause);
+
         let table = self.table.borrow();
-        let table = table
-            .as_ref()
-            .ok_or_else(|| failure(NO_ANSWER))?
-            .as_ref()
-            .map_err(String::clone)?;
-        let found = table.get(table.partition_point(|(slots, _)| *slots.end() < slot));
-        let master = found
-            .filter(|(slots, _)| slots.contains(&slot))
-            .map(|(_, master)| Arc::clone(master));
-        master.ok_or_else(|| failure(&format!("no node of the Cluster serves the slot {slot}")))
+        let ranges = match &*table {
+            Some(Ok(ranges)) => ranges,
+            Some(Err(error)) => return Err(error.clone()),
+            None => return Err(self.nodes.failure(ConnectError::NoAnswer)),
+        };
+
+        let index = ranges.partition_point(|range| *range.slots.end() < slot);
+        match ranges.get(index) {
+            Some(range) if range.slots.contains(&slot) => Ok(Arc::clone(&range.master)),
+            _ => Err(self.nodes.failure(ConnectError::UnservedSlot(slot))),
+        }
     }
 
-    /// All masters, or a sentence about a slot without one.
-    pub(super) async fn masters(&self, deadline: Deadline) -> Result<Vec<Arc<Master>>, String> {
+    /// All masters. Fails if a slot has none.
+    pub(super) async fn masters(
+        &self,
+        deadline: Deadline,
+    ) -> Result<Vec<Arc<Master>>, Unreachable> {
         self.master(0, deadline).await?;
         let table = self
             .table
@@ -93,8 +108,9 @@ impl Cluster {
             .clone()
             .and_then(Result::ok)
             .unwrap_or_default();
+
         let mut masters: Vec<Arc<Master>> = Vec::new();
-        for (slots, master) in table {
+        for SlotRange { slots, master } in table {
             if *slots.end() < LAST_SLOT {
                 self.master(slots.end() + 1, deadline).await?;
             }
@@ -116,8 +132,8 @@ impl Cluster {
     }
 
     /// Asks for the slots again soon.
-    pub(super) fn doubt(&self) {
-        self.nodes.doubt.notify_one();
+    pub(super) fn request_refresh(&self) {
+        self.nodes.refresh_wanted.notify_one();
     }
 }
 
@@ -136,20 +152,21 @@ fn announced(name: &str, port: u16, by: &Host) -> Host {
 async fn refresh(nodes: Arc<Nodes>, seeds: Vec<Host>, table: watch::Sender<Option<SlotTable>>) {
     let mut contacts = seeds.clone();
     for turn in 0.. {
-        let (earliest, latest) = (
-            Deadline::after(ATTEMPT_INTERVAL),
-            Deadline::after(REFRESH_INTERVAL),
-        );
+        let earliest = Deadline::after(ATTEMPT_INTERVAL);
+        let latest = Deadline::after(REFRESH_INTERVAL);
+
         let shards = Deadline::after(CHECK_TIMEOUT)
             .limit(nodes.shards(turn, &contacts))
             .await;
-        match shards.map_or_else(
-            |_| Err(String::from(NO_ANSWER)),
-            |shards| shards.map_err(|error| explained(&error)),
-        ) {
+        let shards = match shards {
+            Ok(answer) => answer.map_err(ConnectError::of_slots),
+            Err(_) => Err(ConnectError::NoAnswer),
+        };
+
+        match shards {
             Ok(shards) => {
                 contacts.clone_from(&seeds);
-                for host in shards.iter().flat_map(|(_, hosts)| hosts) {
+                for host in shards.iter().flat_map(|shard| &shard.hosts) {
                     if !contacts.contains(host) {
                         contacts.push(host.clone());
                     }
@@ -158,22 +175,21 @@ async fn refresh(nodes: Arc<Nodes>, seeds: Vec<Host>, table: watch::Sender<Optio
             }
             // The masters of the last table may still work.
             Err(_) if matches!(*table.borrow(), Some(Ok(_))) => {}
-            Err(why) => {
-                let is_single = why.contains("cluster support disabled");
-                let why = if is_single {
-                    "this server is in no Cluster; name it with redis://"
-                } else {
-                    &why
-                };
-                table.send_replace(Some(Err(about(&nodes.dialer.to_string(), why))));
+            Err(error) => {
+                table.send_replace(Some(Err(nodes.failure(error))));
             }
         }
+
         earliest.passed().await;
-        let _ = latest.limit(nodes.doubt.notified()).await;
+        let _ = latest.limit(nodes.refresh_wanted.notified()).await;
     }
 }
 
 impl Nodes {
+    fn failure(&self, cause: ConnectError) -> Unreachable {
+        Unreachable::new(&self.dialer.to_string(), cause)
+    }
+
     fn master(&self, host: Host) -> Arc<Master> {
         let mut masters = self.masters.lock();
         if let Some(known) = masters
@@ -182,6 +198,7 @@ impl Nodes {
         {
             return Arc::clone(known);
         }
+
         let master = Master::start(&self.dialer, Some(host));
         masters.push(Arc::clone(&master));
         master
@@ -189,13 +206,16 @@ impl Nodes {
 
     /// Builds a table, and forgets all other masters.
     fn table(&self, mut shards: Vec<Shard>) -> SlotTable {
-        shards.sort_by_key(|(slots, _)| *slots.start());
-        let with_master =
-            |(slots, hosts): Shard| Some((slots, self.master(hosts.into_iter().next()?)));
+        shards.sort_by_key(|shard| *shard.slots.start());
+        let with_master = |Shard { slots, hosts }| {
+            let master = self.master(hosts.into_iter().next()?);
+            Some(SlotRange { slots, master })
+        };
         let table: Vec<_> = shards.into_iter().filter_map(with_master).collect();
+
         self.masters
             .lock()
-            .retain(|known| table.iter().any(|(_, master)| Arc::ptr_eq(known, master)));
+            .retain(|known| table.iter().any(|range| Arc::ptr_eq(known, &range.master)));
         Ok(table)
     }
 
@@ -215,13 +235,12 @@ impl Nodes {
         {
             return Ok(shards);
         }
-        Ok(select_ok(
-            contacts
-                .iter()
-                .map(|host| Box::pin(self.shards_of_contact(host))),
-        )
-        .await?
-        .0)
+
+        let requests = contacts
+            .iter()
+            .map(|host| Box::pin(self.shards_of_contact(host)));
+        let (shards, _) = select_ok(requests).await?;
+        Ok(shards)
     }
 
     async fn shards_of_contact(&self, host: &Host) -> RedisResult<Vec<Shard>> {
@@ -243,6 +262,7 @@ async fn shards_at(host: &Host, connection: &Connection) -> RedisResult<Vec<Shar
         .iter()
         .filter_map(|value| shard(value, host))
         .collect();
+
     if shards.is_empty() {
         return Err(std::io::Error::other("the nodes of the Cluster have no slots yet").into());
     }
@@ -261,11 +281,12 @@ fn shard(value: &Value, asked: &Host) -> Option<Shard> {
             asked,
         ))
     };
+
     let [first, last, nodes @ ..] = value.as_sequence()? else {
         return None;
     };
-    Some((
-        short(first)?..=short(last)?,
-        nodes.iter().map(host).collect::<Option<_>>()?,
-    ))
+    Some(Shard {
+        slots: short(first)?..=short(last)?,
+        hosts: nodes.iter().map(host).collect::<Option<_>>()?,
+    })
 }

@@ -1,12 +1,12 @@
 //! Errors of Redis as errors of a store.
 
+use std::sync::Arc;
+
 use redis::{ErrorKind, RedisError};
 use switchboard_wire::stored::StoreError;
 
-pub(super) const REPLICA: &str =
-    "this is a replica; name the master, or its Sentinels with redis+sentinel://";
-pub(super) const CLUSTER_NODE: &str = "this is a node of a Cluster; name it with redis+cluster://";
-pub(super) const LOADING: &str = "the server is loading its data";
+const REPLICA: &str = "this is a replica; name the master, or its Sentinels with redis+sentinel://";
+const LOADING: &str = "the server is loading its data";
 pub(super) const NO_ANSWER: &str = "no answer in time";
 
 /// Code with which the scripts refuse a caller at a server that is its master no longer.
@@ -62,6 +62,102 @@ const REFUSALS: [(&str, &str); 15] = [
     ),
 ];
 
+/// Reason why there is no connection to a master.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("{NO_ANSWER}")]
+    NoAnswer,
+    #[error("{}", explained(.0))]
+    Redis(#[from] RedisError),
+    #[error("no Sentinel names the master: {NO_ANSWER}")]
+    SentinelsSilent,
+    #[error("no Sentinel names the master: {}", of_sentinel(.0))]
+    Sentinel(#[source] RedisError),
+    #[error("this is a Sentinel; name it with redis+sentinel://HOST:PORT/MASTER")]
+    IsSentinel,
+    #[error("this is a node of a Cluster; name it with redis+cluster://")]
+    IsClusterNode,
+    #[error("{REPLICA}")]
+    IsReplica,
+    #[error("{LOADING}")]
+    Loading,
+    #[error("INFO shows no run_id, so a restart of the server could hide a loss")]
+    NoRunId,
+    #[error("this server is in no Cluster; name it with redis://")]
+    NoCluster(#[source] RedisError),
+    #[error("no node of the Cluster serves the slot {0}")]
+    UnservedSlot(u16),
+}
+
+impl ConnectError {
+    /// Failure of `CLUSTER SLOTS`. A single server refuses that without a code of its own.
+    pub(super) fn of_slots(error: RedisError) -> Self {
+        if explained(&error).contains("cluster support disabled") {
+            Self::NoCluster(error)
+        } else {
+            Self::Redis(error)
+        }
+    }
+}
+
+/// Master that can't be used. All callers share the failure of one attempt.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{}", about(server, &source.to_string()))]
+pub(super) struct Unreachable {
+    server: Arc<str>,
+    source: Arc<ConnectError>,
+}
+
+impl Unreachable {
+    pub(super) fn new(server: &str, cause: ConnectError) -> Self {
+        Self {
+            server: server.into(),
+            source: Arc::new(cause),
+        }
+    }
+}
+
+impl From<Unreachable> for StoreError {
+    fn from(error: Unreachable) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+/// Failure of a plain command.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CommandError {
+    #[error(transparent)]
+    Unreachable(#[from] Unreachable),
+    #[error("{}", about(server, NO_ANSWER))]
+    NoAnswer { server: String },
+    #[error("{}", of_call(server, source))]
+    Failed { server: String, source: RedisError },
+}
+
+impl CommandError {
+    /// Code with which a server has refused the command or the connection.
+    pub(super) fn code(&self) -> Option<&str> {
+        match self {
+            Self::Unreachable(error) => match &*error.source {
+                ConnectError::Redis(source) | ConnectError::Sentinel(source) => source.code(),
+                _ => None,
+            },
+            Self::NoAnswer { .. } => None,
+            Self::Failed { source, .. } => source.code(),
+        }
+    }
+}
+
+impl From<CommandError> for StoreError {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::Unreachable(error) => error.into(),
+            CommandError::NoAnswer { .. } => Self::Unknown(error.to_string()),
+            CommandError::Failed { server, source } => of_call(&server, &source),
+        }
+    }
+}
+
 fn refusal(error: &RedisError) -> Option<&'static str> {
     REFUSALS
         .iter()
@@ -98,11 +194,13 @@ pub(super) fn explained(error: &RedisError) -> String {
         }
         _ => error.to_string(),
     };
+
     match refusal(error) {
         Some(cause) => format!("{text} ({cause})"),
         None if error.kind() == ErrorKind::AuthenticationFailed => {
             format!("{text} ({CREDENTIALS})")
         }
+        // These causes come without a code of their own.
         None if text.contains("fatal alert") => format!("{text} ({CERTIFICATE})"),
         None if text.contains("CROSSSLOT") => format!("{text} ({SHARDS})"),
         None if text.contains("user executing the script") || text.contains("ACL failure") => {
@@ -113,7 +211,7 @@ pub(super) fn explained(error: &RedisError) -> String {
 }
 
 /// Text of an error of a Sentinel, which has credentials of its own.
-pub(super) fn of_sentinel(error: &RedisError) -> String {
+fn of_sentinel(error: &RedisError) -> String {
     explained(error).replace(CREDENTIALS, SENTINEL_CREDENTIALS)
 }
 
@@ -134,6 +232,7 @@ pub(super) fn of_call(server: &str, error: &RedisError) -> StoreError {
         // This process may have closed the connection itself, because the server was silent.
         return StoreError::Unknown(about(server, "no answer came before the connection ended"));
     }
+
     let text = about(server, &explained(error));
     // Other errors, such as a missing right for one command, may come after the first write.
     if refusal(error).is_some() {

@@ -3,7 +3,7 @@
 use redis::{RedisResult, cmd};
 use switchboard_redis::Connection;
 
-use super::errors::{CLUSTER_NODE, LOADING, REPLICA};
+use super::errors::ConnectError;
 
 /// Length of each of the two ids in the name of a server.
 pub(super) const ID_BYTES: usize = 8;
@@ -52,24 +52,23 @@ impl ServerInfo {
     }
 
     /// Short run id, or the reason why the server is of no use.
-    pub(super) fn run_id(&self, is_cluster: bool) -> Result<String, &'static str> {
+    pub(super) fn run_id(&self, is_cluster: bool) -> Result<String, ConnectError> {
         if self.field("sentinel_masters").is_some() {
-            return Err("this is a Sentinel; name it with redis+sentinel://HOST:PORT/MASTER");
+            return Err(ConnectError::IsSentinel);
         }
         if self.field("cluster_enabled") == Some("1") && !is_cluster {
-            return Err(CLUSTER_NODE);
+            return Err(ConnectError::IsClusterNode);
         }
         if self.field("loading") == Some("1") {
-            return Err(LOADING);
+            return Err(ConnectError::Loading);
         }
         // A replica in a Cluster redirects to its master.
         if !self.is_master() && !is_cluster {
-            return Err(REPLICA);
+            return Err(ConnectError::IsReplica);
         }
+
         let run_id = self.short_id("run_id");
-        run_id
-            .map(str::to_owned)
-            .ok_or("INFO shows no run_id, so a restart of the server could hide a loss")
+        run_id.map(str::to_owned).ok_or(ConnectError::NoRunId)
     }
 
     /// Name of the server in an era: one id that changes with each start, and one with each

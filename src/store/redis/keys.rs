@@ -60,16 +60,18 @@ impl StreamKeys {
 
 /// Slot of a hash tag, or of a key without one: its CRC-16/XMODEM, as Cluster specifies.
 pub(super) fn slot_of(text: &str) -> u16 {
-    let shift = |crc: u16, _| {
-        if crc & 0x8000 == 0 {
-            crc << 1
-        } else {
-            (crc << 1) ^ 0x1021
+    let mut crc: u16 = 0;
+    for byte in text.bytes() {
+        crc ^= u16::from(byte) << 8;
+        for _ in 0..8 {
+            crc = if crc & 0x8000 == 0 {
+                crc << 1
+            } else {
+                (crc << 1) ^ 0x1021
+            };
         }
-    };
-    text.bytes().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(byte) << 8), shift)
-    }) % SLOTS
+    }
+    crc % SLOTS
 }
 
 fn escaped(name: &str) -> String {
@@ -92,7 +94,8 @@ pub(super) fn parse(key: &str) -> Option<(String, KeyKind)> {
         "head" => KeyKind::Head,
         "list" => KeyKind::List,
         "keys.2" => KeyKind::Pages,
-        _ => rest.starts_with("key:").then_some(KeyKind::Idempotency)?,
+        _ if rest.starts_with("key:") => KeyKind::Idempotency,
+        _ => return None,
     };
     Some((hash_tag.replace("%7D", "}").replace("%25", "%"), kind))
 }

@@ -21,10 +21,12 @@ pub(super) struct Record {
 
 pub(super) async fn read(client: &Client, key: &str) -> Result<Vec<Record>, StoreError> {
     let (now_ms, records) = call(client, key, &[]).await?;
+
     let parse = |record: &String| {
         let (cluster, rest) = record.split_once(' ')?;
         let (at_ms, text) = rest.split_once(' ')?;
-        let (cluster, at_ms) = (u64::from_str_radix(cluster, 16).ok()?, at_ms.parse().ok()?);
+        let cluster = u64::from_str_radix(cluster, 16).ok()?;
+        let at_ms = at_ms.parse().ok()?;
         Some(Record {
             cluster,
             at_ms,
@@ -47,6 +49,7 @@ pub(super) async fn write(
         .map(drop)
 }
 
+/// Runs `ledger.lua`, which returns the server's time in ms and the records.
 async fn call(
     client: &Client,
     key: &str,
@@ -54,14 +57,12 @@ async fn call(
 ) -> Result<(u64, Vec<String>), StoreError> {
     let deadline = Deadline::after(CALL_TIMEOUT);
     let master = client.master(slot_of(key), deadline).await?;
-    master
-        .ask(
-            cmd("EVAL")
-                .arg(include_str!("ledger.lua"))
-                .arg(1)
-                .arg(key)
-                .arg(arguments),
-            deadline,
-        )
-        .await
+
+    let mut command = cmd("EVAL");
+    command
+        .arg(include_str!("ledger.lua"))
+        .arg(1)
+        .arg(key)
+        .arg(arguments);
+    Ok(master.ask(&command, deadline).await?)
 }

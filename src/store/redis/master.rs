@@ -12,20 +12,20 @@ use switchboard_redis::{Connection, Dialer, Host, Location, SentinelClient};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
 use switchboard_runtime::random;
-use switchboard_wire::stored::StoreError;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::errors::{NO_ANSWER, about, explained, of_call, of_sentinel};
+use super::errors::{CommandError, ConnectError, Unreachable};
 use super::info::ServerInfo;
 use super::session::{CHECK_INTERVAL, CHECK_TIMEOUT, Session};
-use super::witness::Testimony;
+use super::witness::Observation;
 
 /// Interval between two log lines about Sentinels that do not answer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Shortest and longest interval between two probes of an address.
-const PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Share of that interval for each client of the server. A probe costs the server a handshake, and
 /// one process that finds a successor tells all others by its fence.
@@ -34,8 +34,7 @@ const PROBE_INTERVAL_PER_CLIENT: Duration = Duration::from_millis(50);
 enum State {
     Connecting,
     Up(Arc<Session>),
-    /// With a sentence about the cause.
-    Down(String),
+    Down(Unreachable),
 }
 
 /// Single server, master behind Sentinels, or node of a Cluster.
@@ -45,7 +44,7 @@ pub(super) struct Master {
     /// Name in errors.
     pub(super) shown: String,
     state: watch::Receiver<State>,
-    _keeper: JoinSet<()>,
+    _connector: JoinSet<()>,
 }
 
 impl Master {
@@ -55,14 +54,21 @@ impl Master {
             || dialer.to_string(),
             |host| format!("{dialer}, node {}", host.address()),
         );
+
         let (sender, state) = watch::channel(State::Connecting);
-        let mut keeper = JoinSet::new();
-        keeper.spawn(keep(dialer.clone(), host.clone(), shown.clone(), sender));
+        let mut connector = JoinSet::new();
+        connector.spawn(keep_connected(
+            dialer.clone(),
+            host.clone(),
+            shown.clone(),
+            sender,
+        ));
+
         Arc::new(Self {
             host,
             shown,
             state,
-            _keeper: keeper,
+            _connector: connector,
         })
     }
 
@@ -74,12 +80,12 @@ impl Master {
         }
     }
 
-    /// Open session, or a sentence about the failure. Waits only for the first attempt after a
-    /// connection has ended.
-    pub(super) async fn session(&self, deadline: Deadline) -> Result<Arc<Session>, String> {
+    /// Open session. Waits only for the first attempt after a connection has ended.
+    pub(super) async fn session(&self, deadline: Deadline) -> Result<Arc<Session>, Unreachable> {
         if let Some(session) = self.current() {
             return Ok(session);
         }
+
         let mut state = self.state.clone();
         loop {
             match &*state.borrow_and_update() {
@@ -89,8 +95,9 @@ impl Master {
                 State::Down(why) => return Err(why.clone()),
                 State::Up(_) | State::Connecting => {}
             }
+
             if !matches!(deadline.limit(state.changed()).await, Ok(Ok(()))) {
-                return Err(about(&self.shown, NO_ANSWER));
+                return Err(Unreachable::new(&self.shown, ConnectError::NoAnswer));
             }
         }
     }
@@ -100,64 +107,78 @@ impl Master {
         &self,
         command: &Cmd,
         deadline: Deadline,
-    ) -> Result<T, StoreError> {
-        let session = self
-            .session(deadline)
-            .await
-            .map_err(StoreError::Unavailable)?;
+    ) -> Result<T, CommandError> {
+        let session = self.session(deadline).await?;
         let answer = deadline.limit(session.connection.send(command)).await;
-        let answer = answer.map_err(|_| StoreError::Unknown(about(&self.shown, NO_ANSWER)))?;
-        answer.map_err(|error| of_call(&self.shown, &error))
+
+        let server = || self.shown.clone();
+        let answer = answer.map_err(|_| CommandError::NoAnswer { server: server() })?;
+        answer.map_err(|source| CommandError::Failed {
+            server: server(),
+            source,
+        })
     }
 }
 
 /// State of the task of a [`Master`].
-struct Keeper<'a> {
+struct Connector<'a> {
     dialer: &'a Dialer,
     /// Node of a Cluster, or the master that the Sentinels named last.
     host: Option<Host>,
     sentinels: Option<SentinelClient<'a>>,
     /// Knowledge from the former session, for the server of the next one.
-    testimony: Testimony,
+    observation: Observation,
     /// Policy of eviction that the log has warned of.
     eviction: Option<String>,
 }
 
-async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::Sender<State>) {
+async fn keep_connected(
+    dialer: Dialer,
+    host: Option<Host>,
+    shown: String,
+    state: watch::Sender<State>,
+) {
     let sentinels = match &dialer.address().location {
         Location::Sentinels(sentinels) => Some(SentinelClient::new(&dialer, sentinels)),
         _ => None,
     };
-    let mut keeper = Keeper {
+    let mut connector = Connector {
         dialer: &dialer,
         host,
         sentinels,
-        testimony: Testimony::none(),
+        observation: Observation::none(),
         eviction: None,
     };
+
     loop {
         let next_attempt = Deadline::after(ATTEMPT_INTERVAL);
-        let failure = match Deadline::after(CHECK_TIMEOUT).limit(keeper.connect()).await {
+        let failure = match Deadline::after(CHECK_TIMEOUT)
+            .limit(connector.connect())
+            .await
+        {
             Ok(Ok(session)) => {
                 state.send_replace(State::Up(Arc::clone(&session)));
-                keeper.watch(&session).await
+                connector.watch(&session).await
             }
             Ok(Err(why)) => Some(why),
-            Err(_) => Some(String::from(NO_ANSWER)),
+            Err(_) => Some(ConnectError::NoAnswer),
         };
-        let former = state.send_replace(
-            failure.map_or(State::Connecting, |why| State::Down(about(&shown, &why))),
-        );
+
+        let former = state.send_replace(match failure {
+            Some(cause) => State::Down(Unreachable::new(&shown, cause)),
+            None => State::Connecting,
+        });
         if let State::Up(session) = former {
             session.connection.close();
-            keeper.testimony = session.testimony();
+            connector.observation = session.observation();
         }
+
         next_attempt.passed().await;
     }
 }
 
-impl Keeper<'_> {
-    async fn connect(&mut self) -> Result<Arc<Session>, String> {
+impl Connector<'_> {
+    async fn connect(&mut self) -> Result<Arc<Session>, ConnectError> {
         if let Some(sentinels) = &mut self.sentinels {
             match named_master(sentinels).await {
                 Ok(master) => self.host = Some(master),
@@ -166,9 +187,10 @@ impl Keeper<'_> {
                 Err(error) => return Err(error),
             }
         }
-        let (connection, info) = self.open().await.map_err(|error| explained(&error))?;
+
+        let (connection, info) = self.open().await?;
         let is_cluster = matches!(self.dialer.address().location, Location::Cluster(_));
-        let session = Session::begin(connection, &info, is_cluster, &self.testimony).await?;
+        let session = Session::begin(connection, &info, is_cluster, &self.observation).await?;
         self.warn_of_eviction(&info);
         Ok(Arc::new(session))
     }
@@ -196,18 +218,19 @@ impl Keeper<'_> {
     }
 
     /// Waits until a session is of no more use. Returns the cause if the master counts as down.
-    async fn watch(&mut self, session: &Session) -> Option<String> {
+    async fn watch(&mut self, session: &Session) -> Option<ConnectError> {
         tokio::select! {
             () = session.connection.closed() => return None,
-            () = session.silence() => return Some(String::from(NO_ANSWER)),
-            () = self.succession(session) => {}
+            () = session.wait_until_silent() => return Some(ConnectError::NoAnswer),
+            () = self.wait_for_failover(session) => {}
         }
+
         session.leave().await;
         None
     }
 
     /// Waits until another server is the master. The former one may take messages for long after.
-    async fn succession(&mut self, session: &Session) {
+    async fn wait_for_failover(&mut self, session: &Session) {
         if let Some(sentinels) = &mut self.sentinels {
             let master = other_master(sentinels, self.host.as_ref()).await;
             tracing::info!(
@@ -217,9 +240,11 @@ impl Keeper<'_> {
             self.host = Some(master);
             return;
         }
+
         if session.is_cluster() {
             return std::future::pending().await;
         }
+
         let run_id = self.other_server(session.run_id()).await;
         tracing::info!(
             run_id,
@@ -230,8 +255,7 @@ impl Keeper<'_> {
     /// Waits until a new connection reaches another master. Open connections stay with the former
     /// one when a name, a proxy or a Service changes its target.
     async fn other_server(&mut self, run_id: &str) -> String {
-        let (shortest, longest) = PROBE_INTERVAL;
-        let mut interval = shortest;
+        let mut interval = PROBE_INTERVAL_MIN;
         loop {
             Deadline::after(random::jittered(interval, 0.2))
                 .passed()
@@ -239,14 +263,16 @@ impl Keeper<'_> {
             let Ok(Ok((_, info))) = Deadline::after(CHECK_TIMEOUT).limit(self.open()).await else {
                 continue;
             };
+
             match info.run_id(false) {
                 Ok(other) if other != run_id => return other,
                 Ok(_) => self.warn_of_eviction(&info),
                 Err(_) => {}
             }
+
             interval = PROBE_INTERVAL_PER_CLIENT
                 .saturating_mul(info.clients())
-                .clamp(shortest, longest);
+                .clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX);
         }
     }
 }
@@ -259,6 +285,7 @@ async fn other_master(sentinels: &mut SentinelClient<'_>, current: Option<&Host>
         match named_master(sentinels).await {
             Ok(master) if current != Some(&master) => return master,
             Err(error) if warnings.is_due() => {
+                let error = error.to_string();
                 tracing::warn!(error, "the message store can't follow a failover")
             }
             _ => {}
@@ -267,13 +294,12 @@ async fn other_master(sentinels: &mut SentinelClient<'_>, current: Option<&Host>
 }
 
 /// Asks the Sentinels, and leaves half of the time of an attempt for the master.
-async fn named_master(sentinels: &mut SentinelClient<'_>) -> Result<Host, String> {
+async fn named_master(sentinels: &mut SentinelClient<'_>) -> Result<Host, ConnectError> {
     let master = Deadline::after(CHECK_TIMEOUT / 2)
         .limit(sentinels.master())
         .await;
-    let master = master.map_or_else(
-        |_| Err(NO_ANSWER.into()),
-        |master| master.map_err(|error| of_sentinel(&error)),
-    );
-    master.map_err(|why| format!("no Sentinel names the master: {why}"))
+    match master {
+        Ok(answer) => answer.map_err(ConnectError::Sentinel),
+        Err(_) => Err(ConnectError::SentinelsSilent),
+    }
 }

@@ -103,15 +103,12 @@ impl RedisStore {
         operation: Operation<'_>,
         deadline: Deadline,
     ) -> Result<Value, StoreError> {
-        self.client()
-            .run(
-                &Call {
-                    is_shared: self.is_shared(),
-                    ..Call::new(stream, operation)
-                },
-                deadline,
-            )
-            .await
+        let client = self.client();
+        let call = Call {
+            is_shared: self.is_shared(),
+            ..Call::new(stream, operation)
+        };
+        client.run(&call, deadline).await
     }
 
     fn unreadable(&self) -> StoreError {
@@ -130,6 +127,7 @@ impl RedisStore {
         let answer = self
             .run(&appends[0].stream, Operation::Append(appends), deadline)
             .await;
+
         let links = answer.and_then(|answer| {
             script::links(&answer)
                 .filter(|links| links.len() == appends.len())
@@ -144,13 +142,17 @@ impl RedisStore {
         appends: Vec<Append>,
         deadline: Deadline,
     ) -> Vec<Result<Link, StoreError>> {
+        // The sort is stable, so the messages of a stream keep their order.
         let mut numbered: Vec<_> = appends.into_iter().enumerate().collect();
         numbered.sort_by(|(_, one), (_, other)| one.stream.key.cmp(&other.stream.key));
         let (places, appends): (Vec<_>, Vec<_>) = numbered.into_iter().unzip();
+
         let streams = appends.chunk_by(|one, other| one.stream.key == other.stream.key);
         let calls: Vec<_> = streams
             .map(|appends| self.append_together(appends, deadline))
             .collect();
+
+        // Every placeholder is overwritten, in the order of the request.
         let mut results = vec![Err(StoreError::KeyReused); places.len()];
         for (place, result) in places
             .into_iter()

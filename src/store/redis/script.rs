@@ -88,7 +88,7 @@ pub(super) enum Operation<'a> {
 
 /// Stream as a sweep has left it.
 #[derive(Clone, Copy)]
-pub(super) struct Measure {
+pub(super) struct StreamStats {
     pub(super) messages: u64,
     pub(super) bytes: u64,
     /// Whether the stream has only its position.
@@ -125,14 +125,13 @@ impl Target<'_> {
             Some(epoch) => command.arg(format!("{}{epoch:08x}", self.server)),
             None => command.arg(self.server),
         };
-        command
-            .arg(tag())
-            .arg(self.sighting)
-            .arg(match self.eviction {
-                Eviction::Never => "never",
-                Eviction::Possible => "possible",
-                Eviction::Happened => "happened",
-            });
+
+        let eviction = match self.eviction {
+            Eviction::Never => "never",
+            Eviction::Possible => "possible",
+            Eviction::Happened => "happened",
+        };
+        command.arg(tag()).arg(self.sighting).arg(eviction);
     }
 }
 
@@ -172,8 +171,11 @@ impl<'a> Call<'a> {
         };
         let mut command = Cmd::with_capacity(22 + 5 * appends.len(), COMMAND_BYTES + self.bytes());
         command.arg(&STREAM.invocation(target.lacks_script));
+
+        // The script's KEYS.
         let keys = appends.iter().filter_map(|append| append.key.as_ref());
-        let (head, key_count) = (self.keys.head(), keys.clone().count());
+        let head = self.keys.head();
+        let key_count = keys.clone().count();
         command.arg(5 + key_count);
         match target.epoch {
             Some(_) => command.arg(&head).arg(&head),
@@ -181,7 +183,8 @@ impl<'a> Call<'a> {
         };
         command.arg(&head).arg(self.keys.list());
         // A slot that is being moved refuses a call with a key that does not exist.
-        let spares_pages = target.epoch.is_some() && key_count == 0 && name != "sweep";
+        let is_sweep = matches!(self.operation, Operation::Sweep { .. });
+        let spares_pages = target.epoch.is_some() && key_count == 0 && !is_sweep;
         command.arg(if spares_pages {
             head
         } else {
@@ -190,6 +193,8 @@ impl<'a> Call<'a> {
         for key in keys {
             command.arg(self.keys.idempotency(&key.id));
         }
+
+        // The script's ARGV.
         target.add_arguments(name, &mut command);
         let limits = self.stream.retention;
         command
@@ -202,6 +207,7 @@ impl<'a> Call<'a> {
             Share::Exceeded => "exceeded",
         };
         command.arg(share).arg(u8::from(room.has_overdraft));
+
         for Append { body, key, .. } in appends {
             command.arg(&body[..]).arg(tag());
             match key {
@@ -211,6 +217,7 @@ impl<'a> Call<'a> {
                 None => command.arg("").arg(""),
             };
         }
+
         if let Operation::Read(read) = self.operation {
             match read.from {
                 ReadFrom::After(offset) => command.arg("after").arg(offset),
@@ -219,13 +226,12 @@ impl<'a> Call<'a> {
             command.arg(read.count_max).arg(read.bytes_max);
         }
         if let Operation::Sweep { found, drops_idle } = self.operation {
-            command
-                .arg(if found == KeyKind::Head {
-                    "head"
-                } else {
-                    "list"
-                })
-                .arg(u8::from(drops_idle));
+            let kind = if found == KeyKind::Head {
+                "head"
+            } else {
+                "list"
+            };
+            command.arg(kind).arg(u8::from(drops_idle));
         }
         command
     }
@@ -256,6 +262,7 @@ impl SessionCall {
             target.add_arguments(name, &mut command);
             command
         };
+
         match self {
             Self::Join {
                 absence,
@@ -287,11 +294,11 @@ pub(super) fn with_growth(answer: Value) -> Option<(Value, i64)> {
 }
 
 /// Result of a sweep; `None` if another key stands for the stream.
-pub(super) fn measure(answer: &Value) -> Option<Measure> {
+pub(super) fn measure(answer: &Value) -> Option<StreamStats> {
     let [messages, bytes, is_idle] = answer.as_sequence()? else {
         return None;
     };
-    Some(Measure {
+    Some(StreamStats {
         messages: number(messages)?,
         bytes: number(bytes)?,
         is_idle: number(is_idle)? == 1,
@@ -331,7 +338,9 @@ pub(super) fn links(answer: &Value) -> Option<Vec<Result<Link, StoreError>>> {
 pub(super) fn page(answer: Value) -> Option<Page> {
     let [oldest, oldest_tag, head, head_tag, elements] =
         <[Value; 5]>::try_from(answer.into_sequence().ok()?).ok()?;
-    let (mut elements, mut entries) = (elements.into_sequence().ok()?.into_iter(), Vec::new());
+
+    let mut elements = elements.into_sequence().ok()?.into_iter();
+    let mut entries = Vec::new();
     while let Some(header) = elements.next() {
         let (Value::BulkString(header), Value::BulkString(body)) = (header, elements.next()?)
         else {
@@ -339,6 +348,7 @@ pub(super) fn page(answer: Value) -> Option<Page> {
         };
         entries.push(entry(&header, body.into())?);
     }
+
     Some(Page {
         oldest: position(&oldest, &oldest_tag)?,
         head: position(&head, &head_tag)?,
@@ -347,18 +357,21 @@ pub(super) fn page(answer: Value) -> Option<Page> {
 }
 
 fn entry(mut header: &[u8], body: Bytes) -> Option<Entry> {
-    (header.len() == HEADER_BYTES).then(|| {
-        let position = Position {
-            offset: header.get_f64() as u64,
-            tag: header.get_u32(),
-        };
-        Entry {
-            link: Link {
-                position,
-                previous_tag: header.get_u32(),
-            },
-            at_ms: header.get_f64() as u64,
-            body,
-        }
+    if header.len() != HEADER_BYTES {
+        return None;
+    }
+
+    let position = Position {
+        offset: header.get_f64() as u64,
+        tag: header.get_u32(),
+    };
+    let link = Link {
+        position,
+        previous_tag: header.get_u32(),
+    };
+    Some(Entry {
+        link,
+        at_ms: header.get_f64() as u64,
+        body,
     })
 }

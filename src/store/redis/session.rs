@@ -11,11 +11,13 @@ use switchboard_redis::Connection;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::survey::app_part;
 
-use super::errors::{DEPOSED, REPLACED, UNCONFIRMED, coded, explained, is_failover, lacks_script};
+use super::errors::{
+    ConnectError, DEPOSED, REPLACED, UNCONFIRMED, coded, explained, is_failover, lacks_script,
+};
 use super::info::{Eviction, ID_BYTES, ServerInfo};
 use super::script::{self, Call, Operation, SessionCall, Target};
 use super::shares::Shares;
-use super::witness::{Testimony, Witness};
+use super::witness::{Observation, Witness};
 
 /// Interval between two checks, and between two questions to the Sentinels.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +39,7 @@ const USUAL_SECTIONS: &[&str] = &["default"];
 
 /// Facts about a server as of the last check.
 #[derive(Clone, Copy)]
-struct Condition {
+struct ServerStatus {
     /// Configuration epoch of a node of a Cluster.
     epoch: Option<u32>,
     eviction: Eviction,
@@ -48,7 +50,7 @@ pub(super) struct Session {
     pub(super) connection: Connection,
     /// [Name](ServerInfo::server) of the server.
     server: String,
-    condition: Lock<Condition>,
+    status: Lock<ServerStatus>,
     witness: Witness,
     pub(super) shares: Shares,
 }
@@ -59,26 +61,27 @@ impl Session {
         connection: Connection,
         info: &ServerInfo,
         is_cluster: bool,
-        former: &Testimony,
-    ) -> Result<Self, String> {
+        former: &Observation,
+    ) -> Result<Self, ConnectError> {
         info.run_id(is_cluster)?;
-        let condition = Lock::new(Condition {
+
+        let status = Lock::new(ServerStatus {
             epoch: is_cluster.then_some(0),
             eviction: info.eviction(),
         });
         let session = Self {
             connection,
             server: info.server(),
-            condition,
+            status,
             witness: Witness::new(),
             shares: Shares::default(),
         };
-        let joined = if is_cluster {
-            session.check().await
+
+        if is_cluster {
+            session.check().await?;
         } else {
-            session.run(former.join(), &former.sighting).await
-        };
-        joined.map_err(|error| explained(&error))?;
+            session.run(former.join(), &former.sighting).await?;
+        }
         Ok(session)
     }
 
@@ -88,11 +91,11 @@ impl Session {
     }
 
     pub(super) fn is_cluster(&self) -> bool {
-        self.condition.lock().epoch.is_some()
+        self.status.lock().epoch.is_some()
     }
 
     fn target<'a>(&'a self, sighting: &'a [u8], lacks_script: bool) -> Target<'a> {
-        let Condition { epoch, eviction } = *self.condition.lock();
+        let ServerStatus { epoch, eviction } = *self.status.lock();
         Target {
             server: &self.server,
             sighting,
@@ -109,35 +112,37 @@ impl Session {
         is_asking: bool,
         lacks_script: bool,
     ) -> RedisResult<Value> {
-        let admission = self.shares.admit(
+        let reservation = self.shares.reserve(
             app_part(&call.stream.key),
             call.bytes() as u64,
             call.is_shared,
         );
         let command = call.command(
             self.target(&self.witness.sighting(), lacks_script),
-            admission.room,
+            reservation.room,
         );
         let sections = match call.operation {
             // A sweep returns no position, and its removals are right at any server.
             Operation::Sweep { .. } => &[],
-            Operation::Append(_) if admission.needs_memory => NAME_AND_MEMORY_SECTIONS,
+            Operation::Append(_) if reservation.needs_memory => NAME_AND_MEMORY_SECTIONS,
             _ => NAME_SECTIONS,
         };
+
         let (answer, info) = self.exchange(command, is_asking, sections).await?;
         let answer = if sections.is_empty() {
             answer
         } else {
             self.confirm(answer, &info, !call.is_read())
         };
+
         let (result, growth) =
             script::with_growth(self.witness.observe(answer)?).unwrap_or((Value::Nil, 0));
-        admission.settle(growth, info.memory());
+        reservation.settle(growth, info.memory());
         Ok(result)
     }
 
     pub(super) fn may_evict(&self) -> bool {
-        self.condition.lock().eviction != Eviction::Never
+        self.status.lock().eviction != Eviction::Never
     }
 
     /// Sends a command, and right behind it `INFO` for these sections.
@@ -155,6 +160,7 @@ impl Session {
         for section in sections {
             commands.cmd("INFO").arg(section);
         }
+
         let mut answers = self
             .connection
             .send_together(&commands)
@@ -162,6 +168,7 @@ impl Session {
             .into_iter()
             .skip(is_asking.into());
         let answer = answers.next().unwrap_or(Value::Nil).extract_error();
+
         let texts = answers.map(|text| Ok(String::from_redis_value(text.extract_error()?)?));
         match texts.collect::<RedisResult<String>>() {
             Ok(text) => Ok((answer, ServerInfo(text))),
@@ -183,14 +190,17 @@ impl Session {
         if server == self.server && info.is_master() {
             return answer;
         }
+
         match answer {
             Err(error) if !is_failover(&error) && !lacks_script(&error) => Err(error),
             Ok(answer) if is_change => {
                 // The next session begins an era, so a gap follows this change.
                 self.connection.close();
-                info.is_master()
-                    .then_some(answer)
-                    .ok_or_else(|| coded(UNCONFIRMED, "the server is a replica now"))
+                if info.is_master() {
+                    Ok(answer)
+                } else {
+                    Err(coded(UNCONFIRMED, "the server is a replica now"))
+                }
             }
             _ if server.starts_with(self.run_id()) && !info.is_master() => {
                 Err(coded(DEPOSED, "this server is a replica"))
@@ -203,12 +213,13 @@ impl Session {
         let send = async |lacks_script| {
             let command = call.command(self.target(sighting, lacks_script));
             let (answer, info) = self.exchange(command, false, USUAL_SECTIONS).await?;
-            self.condition.lock().eviction = info.eviction();
+            self.status.lock().eviction = info.eviction();
             self.shares.note_memory(info.memory());
             self.witness
                 .observe(self.confirm(answer, &info, false))
                 .map(drop)
         };
+
         match send(false).await {
             Err(error) if lacks_script(&error) => send(true).await,
             outcome => outcome,
@@ -232,10 +243,11 @@ impl Session {
         if info.server() != self.server {
             return Err(replaced());
         }
+
         let epoch = ServerInfo(String::from_redis_value(answer?)?)
             .number("cluster_my_epoch")
             .unwrap_or(0);
-        *self.condition.lock() = Condition {
+        *self.status.lock() = ServerStatus {
             epoch: Some(epoch as u32),
             eviction: info.eviction(),
         };
@@ -245,7 +257,7 @@ impl Session {
 
     /// Waits until a check gets no answer in time. An error is an answer. Closes the connection if
     /// the server is no master any more, so that an idle process reports to the next one, too.
-    pub(super) async fn silence(&self) {
+    pub(super) async fn wait_until_silent(&self) {
         loop {
             Deadline::after(CHECK_INTERVAL).passed().await;
             match Deadline::after(CHECK_TIMEOUT).limit(self.check()).await {
@@ -266,8 +278,8 @@ impl Session {
     }
 
     /// Knowledge for the next session, once this one is closed.
-    pub(super) fn testimony(&self) -> Testimony {
-        self.witness.testimony(CHECK_INTERVAL + CHECK_TIMEOUT)
+    pub(super) fn observation(&self) -> Observation {
+        self.witness.observation(CHECK_INTERVAL + CHECK_TIMEOUT)
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::info::Memory;
 use super::{CALL_TIMEOUT, keys, ledger};
-use crate::selected::prefix;
+use crate::generation::prefix;
 
 /// One app alone gets three quarters of the memory for its messages.
 pub(super) const FACTOR: u64 = 3;
@@ -89,7 +89,7 @@ struct State {
 pub(super) struct Shares(Lock<State>);
 
 /// Call whose bodies count as stored until its answer has come.
-pub(super) struct Admission<'a> {
+pub(super) struct Reservation<'a> {
     pub(super) room: Room,
     /// Whether the call has to ask for the free memory.
     pub(super) needs_memory: bool,
@@ -104,6 +104,7 @@ impl State {
         let (Some(memory), Some(own)) = (memory, self.apps.get(app)) else {
             return Share::Free;
         };
+
         let free = memory.free().saturating_sub(self.pending + bytes);
         let is_reserved = |own| free < memory.max / RESERVED_PART && own > memory.max / SMALL_PART;
         match own.bytes + own.pending {
@@ -121,13 +122,19 @@ impl State {
 
 impl Shares {
     /// Finds the room for a call with bodies of this size.
-    pub(super) fn admit<'a>(&'a self, app: &'a str, bytes: u64, is_shared: bool) -> Admission<'a> {
+    pub(super) fn reserve<'a>(
+        &'a self,
+        app: &'a str,
+        bytes: u64,
+        is_shared: bool,
+    ) -> Reservation<'a> {
         let mut state = self.0.lock();
         let app = (is_shared && state.memory.is_some()).then_some(app);
         let share = app.map_or(Share::Free, |app| state.share(app, bytes, state.memory));
         let is_overfull = state
             .memory
             .is_some_and(|it| it.used + state.pending > it.max + it.max / OVERDRAFT_PART);
+
         let pending = if share == Share::Free { bytes } else { 0 };
         state.pending += pending;
         if let Some(app) = app {
@@ -135,11 +142,12 @@ impl Shares {
             own.pending += pending;
             own.refused = own.refused.max(bytes - pending);
         }
+
         let room = Room {
             share,
             has_overdraft: share != Share::Exceeded && !is_overfull,
         };
-        Admission {
+        Reservation {
             room,
             needs_memory: app.is_some(),
             shares: self,
@@ -153,7 +161,9 @@ impl Shares {
         let Some(store) = rules.store().filter(|_| is_shared(rules)) else {
             return Vec::new();
         };
-        let (mut state, mut ids) = (self.0.lock(), Vec::new());
+
+        let mut state = self.0.lock();
+        let mut ids = Vec::new();
         for of_app in rules.apps().filter(|of_app| !of_app.rules.is_empty()) {
             let app = prefix(store.generation) + &StreamName::app_part(of_app.generation);
             let refused = state.apps.get(&app).map_or(0, |own| own.refused);
@@ -180,6 +190,7 @@ impl Shares {
         if std::mem::replace(&mut state.edition, edition) == edition {
             return;
         }
+
         for app in sizes.keys() {
             state.apps.entry((*app).to_owned()).or_default();
         }
@@ -194,7 +205,7 @@ impl Shares {
     }
 }
 
-impl Admission<'_> {
+impl Reservation<'_> {
     /// Takes note of the growth of the stream, and of the memory right after the call.
     pub(super) fn settle(self, growth: i64, memory: Option<Memory>) {
         let mut state = self.shares.0.lock();
@@ -203,6 +214,7 @@ impl Admission<'_> {
             ..known
         });
         state.memory = memory.or(grown);
+
         if let Some(app) = self.app.filter(|_| growth != 0) {
             let own = state.apps.entry(app.to_owned()).or_default();
             own.bytes = own.bytes.saturating_add_signed(growth);
@@ -211,7 +223,7 @@ impl Admission<'_> {
     }
 }
 
-impl Drop for Admission<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         let mut state = self.shares.0.lock();
         state.pending -= self.pending;
@@ -240,17 +252,15 @@ pub(super) async fn follow(client: &Client, is_shared: impl Fn() -> bool) {
     let began = Instant::now();
     loop {
         if is_shared() {
+            let period = began.elapsed().as_secs() / FORGET_INTERVAL.as_secs();
             // The requests of this process report a store that fails.
-            let _ = fetch(
-                client,
-                began.elapsed().as_secs() / FORGET_INTERVAL.as_secs(),
-            )
-            .await;
+            let _ = fetch(client, period).await;
         }
         Deadline::after(FOLLOW_INTERVAL).passed().await;
     }
 }
 
+/// Adopts the sizes that leaders have measured. Without any, each `period` counts as an empty walk.
 pub(super) async fn fetch(client: &Client, period: u64) -> Result<(), StoreError> {
     let masters = client.masters(Deadline::after(CALL_TIMEOUT)).await?;
     let sessions: Vec<_> = masters
@@ -263,10 +273,12 @@ pub(super) async fn fetch(client: &Client, period: u64) -> Result<(), StoreError
     {
         return Ok(());
     }
+
     let mut records = ledger::read(client, &keys::app_sizes()).await?;
     records.retain(|record| record.age < SIZES_LIFE);
     // A restored cluster has the apps of its origin, and the later record counts.
     records.sort_by_key(|record| record.at_ms);
+
     for session in sessions {
         let size = |line| {
             let (app, bytes) = str::strip_prefix(line, session.run_id())?
@@ -279,9 +291,9 @@ pub(super) async fn fetch(client: &Client, period: u64) -> Result<(), StoreError
             .flat_map(|record| record.text.lines())
             .filter_map(size)
             .collect();
-        session
-            .shares
-            .adopt(records.last().map_or(period, |record| record.at_ms), &sizes);
+
+        let edition = records.last().map_or(period, |record| record.at_ms);
+        session.shares.adopt(edition, &sizes);
     }
     Ok(())
 }

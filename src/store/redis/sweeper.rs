@@ -21,7 +21,7 @@ use super::claims::{Claims, Verdict};
 use super::client::Client;
 use super::info::Memory;
 use super::master::Master;
-use super::script::Measure;
+use super::script::StreamStats;
 use super::shares::{FACTOR, is_shared, size_line};
 use super::walk::{self, FoundKey, UNLIMITED};
 use super::{CALL_TIMEOUT, RedisAddress, keys, ledger};
@@ -82,6 +82,22 @@ struct AppRoom {
     idle_bytes: u64,
 }
 
+/// App at the master with this name.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct AppAtMaster {
+    master: String,
+    app: String,
+}
+
+/// Work for one key of a walk.
+#[derive(Clone, Copy)]
+struct KeyPlan<'a> {
+    key: &'a FoundKey,
+    verdict: Verdict,
+    /// Whether the stream is dropped if it is idle.
+    drops_idle: bool,
+}
+
 /// Findings of one walk.
 #[derive(Default)]
 struct Findings {
@@ -89,14 +105,14 @@ struct Findings {
     sizes: String,
     /// Generations whose keys were removed.
     removed: BTreeSet<u64>,
-    /// Bytes of idle streams that the next walk drops, by the name of the master and the app.
-    idle_excess: BTreeMap<(String, String), u64>,
+    /// Bytes of idle streams that the next walk drops.
+    idle_excess: BTreeMap<AppAtMaster, u64>,
     /// First failure of a call for one stream. The walk goes on after it.
     failure: Option<StoreError>,
 }
 
 /// Last walk.
-struct Round {
+struct LastWalk {
     rules: Arc<MessageRules>,
     ended: Instant,
     took: Duration,
@@ -111,8 +127,8 @@ pub(super) struct Sweeper<S> {
     source: S,
     process: Arc<str>,
     claims: Claims,
-    idle_excess: BTreeMap<(String, String), u64>,
-    last: Option<Round>,
+    idle_excess: BTreeMap<AppAtMaster, u64>,
+    last: Option<LastWalk>,
     failure_warnings: LogThrottle,
     dispute_warnings: LogThrottle,
     idle_warnings: LogThrottle,
@@ -167,6 +183,7 @@ impl<S: RuleSource> Sweeper<S> {
 
     async fn do_what_is_due(&mut self) {
         let Err(why) = self.turn().await else { return };
+
         self.count("failed");
         if self.failure_warnings.is_due() {
             tracing::warn!(%why, "the leader can't remove messages beyond their limits, or of removed apps");
@@ -182,6 +199,7 @@ impl<S: RuleSource> Sweeper<S> {
     async fn turn(&mut self) -> Result<(), StoreError> {
         let rules = self.source.rules();
         self.keep_claims().await?;
+
         let masters = self.client.masters(Deadline::after(CALL_TIMEOUT)).await?;
         if self.is_due(&rules, &masters) {
             self.walk().await
@@ -198,6 +216,7 @@ impl<S: RuleSource> Sweeper<S> {
         else {
             return true;
         };
+
         let sessions = || masters.iter().filter_map(|master| master.current());
         let is_tight = sessions()
             .filter_map(|session| session.shares.memory())
@@ -217,10 +236,12 @@ impl<S: RuleSource> Sweeper<S> {
         if self.claims.are_of(&self.source.rules()) {
             return Ok(());
         }
+
         let records = ledger::read(&self.client, &keys::cluster_apps()).await?;
         if !self.source.confirm().await {
             return Err(unconfirmed());
         }
+
         let disputes = self.claims.disputes();
         self.claims
             .update(self.cluster, &records, self.source.rules());
@@ -233,6 +254,7 @@ impl<S: RuleSource> Sweeper<S> {
             ),
             _ => {}
         }
+
         self.write_claims().await
     }
 
@@ -249,14 +271,19 @@ impl<S: RuleSource> Sweeper<S> {
     /// Walks once over all masters.
     pub(super) async fn walk(&mut self) -> Result<(), StoreError> {
         self.keep_claims().await?;
-        let (rules, began, mut findings) =
-            (self.source.rules(), Instant::now(), Findings::default());
+
+        let rules = self.source.rules();
+        let began = Instant::now();
+        let mut findings = Findings::default();
         for master in self.client.masters(Deadline::after(CALL_TIMEOUT)).await? {
             match self.sweep_master(&master, &mut findings).await {
                 Ok(apps) => self.conclude(&master, apps, &mut findings),
-                Err(error) => drop(findings.failure.get_or_insert(error)),
+                Err(error) => {
+                    findings.failure.get_or_insert(error);
+                }
             }
         }
+
         let Findings {
             sizes,
             removed,
@@ -265,19 +292,23 @@ impl<S: RuleSource> Sweeper<S> {
         } = findings;
         let is_unfinished = failure.is_some() || !removed.is_empty() || !idle_excess.is_empty();
         self.idle_excess = idle_excess;
-        self.last = Some(Round {
+        self.last = Some(LastWalk {
             rules,
             ended: Instant::now(),
             took: began.elapsed(),
             is_unfinished,
         });
+
         if !sizes.is_empty() {
             ledger::write(&self.client, &keys::app_sizes(), self.cluster, &sizes).await?;
         }
-        failure.map_or(Ok(()), Err)?;
+        if let Some(error) = failure {
+            return Err(error);
+        }
         if self.claims.forget(&removed, began) {
             self.write_claims().await?;
         }
+
         self.count(if self.claims.disputes() == 0 {
             "ok"
         } else {
@@ -291,10 +322,12 @@ impl<S: RuleSource> Sweeper<S> {
         master: &Master,
         findings: &mut Findings,
     ) -> Result<BTreeMap<String, AppRoom>, StoreError> {
-        let (mut apps, mut cursor) = (BTreeMap::<String, AppRoom>::new(), 0);
+        let mut apps = BTreeMap::<String, AppRoom>::new();
+        let mut cursor = 0;
         loop {
             let (found, next) =
                 walk::page(master, "", cursor, Deadline::after(CALL_TIMEOUT)).await?;
+
             // A process that stands still must not act on a confirmation from before.
             let deadline = Deadline::after(CALL_TIMEOUT);
             if !found.is_empty() && !self.source.confirm().await {
@@ -304,6 +337,7 @@ impl<S: RuleSource> Sweeper<S> {
             if deadline.has_passed() {
                 return Err(unconfirmed());
             }
+
             self.sweep_page(master, &found, deadline, &mut apps, findings)
                 .await;
             if next == 0 {
@@ -321,39 +355,45 @@ impl<S: RuleSource> Sweeper<S> {
         apps: &mut BTreeMap<String, AppRoom>,
         findings: &mut Findings,
     ) {
-        let place = |key: &FoundKey| (master.shown.clone(), app_part(&key.stream).to_owned());
-        let (mut plans, mut calls) = (Vec::new(), Vec::new());
+        let place = |key: &FoundKey| AppAtMaster {
+            master: master.shown.clone(),
+            app: app_part(&key.stream).to_owned(),
+        };
+
+        let mut plans = Vec::new();
+        let mut calls = Vec::new();
         for key in found {
             let verdict = self.claims.verdict(&key.stream);
             if verdict != Verdict::Foreign {
                 let drops_idle =
                     !self.idle_excess.is_empty() && self.idle_excess.contains_key(&place(key));
-                plans.push((key, verdict, drops_idle));
-                calls.push(apply(
-                    &self.client,
-                    master,
-                    (key, verdict, drops_idle),
-                    deadline,
-                ));
+                let plan = KeyPlan {
+                    key,
+                    verdict,
+                    drops_idle,
+                };
+                plans.push(plan);
+                calls.push(apply(&self.client, master, plan, deadline));
             }
         }
+
         let results = join_all(calls).await;
-        for ((key, verdict, drops_idle), result) in plans.into_iter().zip(results) {
-            let measure = result
-                .map_err(|error| findings.failure.get_or_insert(error))
-                .ok()
-                .flatten();
-            match (verdict, measure) {
-                (Verdict::Remove(generation), _) => drop(findings.removed.insert(generation)),
-                (
-                    Verdict::Limit(_),
-                    Some(Measure {
-                        bytes,
-                        is_idle: true,
-                        ..
-                    }),
-                ) if drops_idle => {
-                    self.note_dropped(&place(key), bytes);
+        for (plan, result) in plans.into_iter().zip(results) {
+            let key = plan.key;
+            let measure = match result {
+                Ok(measure) => measure,
+                Err(error) => {
+                    findings.failure.get_or_insert(error);
+                    None
+                }
+            };
+
+            match (plan.verdict, measure) {
+                (Verdict::Remove(generation), _) => {
+                    findings.removed.insert(generation);
+                }
+                (Verdict::Limit(_), Some(measure)) if measure.is_idle && plan.drops_idle => {
+                    self.note_dropped(&place(key), measure.bytes);
                 }
                 _ => {
                     let room = apps.entry(app_part(&key.stream).to_owned()).or_default();
@@ -366,59 +406,71 @@ impl<S: RuleSource> Sweeper<S> {
         }
     }
 
-    fn note_dropped(&mut self, place: &(String, String), bytes: u64) {
-        counter!("switchboard_store_idle_streams_dropped_total", "process" => Arc::clone(&self.process)).increment(1);
+    fn note_dropped(&mut self, place: &AppAtMaster, bytes: u64) {
+        let process = Arc::clone(&self.process);
+        counter!("switchboard_store_idle_streams_dropped_total", "process" => process).increment(1);
         if self.idle_warnings.is_due() {
             tracing::warn!(
                 "streams without messages take the room of messages in the store, so some lose their positions and \
                  show a gap; raise maxmemory, or limit the topics of clients"
             );
         }
+
         match self.idle_excess.get_mut(place) {
             Some(excess) if *excess > bytes => *excess -= bytes,
-            _ => drop(self.idle_excess.remove(place)),
+            _ => {
+                self.idle_excess.remove(place);
+            }
         }
     }
 
     /// Draws the conclusions from the sizes of the apps at a master with a limit.
     fn conclude(&self, master: &Master, apps: BTreeMap<String, AppRoom>, findings: &mut Findings) {
-        let Some((session, memory)) = master
-            .current()
-            .and_then(|it| it.shares.memory().map(|memory| (it, memory)))
-        else {
+        let Some(session) = master.current() else {
             return;
         };
-        let (mut apps, is_shared) = (Vec::from_iter(apps), is_shared(&self.source.rules()));
+        let Some(memory) = session.shares.memory() else {
+            return;
+        };
+
+        let mut apps = Vec::from_iter(apps);
+        let is_shared = is_shared(&self.source.rules());
         apps.sort_by_key(|(_, room)| Reverse(room.bytes));
         if is_shared {
             // A master without apps has a line, too, so that its former sizes are replaced.
             findings.sizes += &size_line(session.run_id(), "-", 0);
-            let largest = apps.iter().take(LARGEST_APPS);
-            findings
-                .sizes
-                .extend(largest.map(|(app, room)| size_line(session.run_id(), app, room.bytes)));
+            for (app, room) in apps.iter().take(LARGEST_APPS) {
+                findings.sizes += &size_line(session.run_id(), app, room.bytes);
+            }
         }
+
         for (app, room) in apps {
-            findings.idle_excess.extend(
-                idle_excess(room, memory, is_shared).map(|it| ((master.shown.clone(), app), it)),
-            );
+            if let Some(excess) = idle_excess(room, memory, is_shared) {
+                let master = master.shown.clone();
+                findings
+                    .idle_excess
+                    .insert(AppAtMaster { master, app }, excess);
+            }
         }
     }
 }
 
-/// Carries out the verdict on a key. The flag drops its stream if that is idle.
+/// Carries out the verdict on a key.
 async fn apply(
     client: &Client,
     master: &Master,
-    (key, verdict, drops_idle): (&FoundKey, Verdict, bool),
+    plan: KeyPlan<'_>,
     deadline: Deadline,
-) -> Result<Option<Measure>, StoreError> {
-    match verdict {
-        Verdict::Limit(limits) => key.sweep(client, limits, drops_idle, deadline).await,
-        Verdict::Remove(_) => master
-            .ask(cmd("UNLINK").arg(&key.key), deadline)
-            .await
-            .map(|()| None),
+) -> Result<Option<StreamStats>, StoreError> {
+    let key = plan.key;
+    match plan.verdict {
+        Verdict::Limit(limits) => key.sweep(client, limits, plan.drops_idle, deadline).await,
+        Verdict::Remove(_) => {
+            master
+                .ask::<()>(cmd("UNLINK").arg(&key.key), deadline)
+                .await?;
+            Ok(None)
+        }
         Verdict::Disputed | Verdict::Foreign => key.sweep(client, UNLIMITED, false, deadline).await,
     }
 }

@@ -39,8 +39,15 @@ pub(super) struct Refusals(Lock<HashMap<String, MasterRefusals>>);
 #[derive(Debug)]
 struct MasterRefusals {
     count: u64,
-    /// End of [`FULL_FOR`] after the latest refusal, and the free bytes at that refusal.
-    latest: Option<(Deadline, u64)>,
+    latest: Option<LatestRefusal>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LatestRefusal {
+    /// End of [`FULL_FOR`].
+    until: Deadline,
+    /// Free bytes at the refusal.
+    free: u64,
 }
 
 impl Refusals {
@@ -52,11 +59,15 @@ impl Refusals {
             latest: None,
         });
         if std::mem::replace(&mut known.count, count) < count {
-            known.latest = Some((Deadline::after(FULL_FOR), free));
+            known.latest = Some(LatestRefusal {
+                until: Deadline::after(FULL_FOR),
+                free,
+            });
         }
-        known
-            .latest
-            .is_some_and(|(until, before)| !until.has_passed() && free < before + ROOM_MADE_BYTES)
+
+        known.latest.is_some_and(|latest| {
+            !latest.until.has_passed() && free < latest.free + ROOM_MADE_BYTES
+        })
     }
 }
 
@@ -69,15 +80,13 @@ pub(super) async fn of(
 ) -> Result<Option<Usage>, StoreError> {
     let masters = match client {
         Client::Single(master) => vec![Arc::clone(master)],
-        Client::Cluster(cluster) => cluster
-            .masters(deadline)
-            .await
-            .map_err(StoreError::Unavailable)?,
+        Client::Cluster(cluster) => cluster.masters(deadline).await?,
     };
     refusals
         .0
         .lock()
         .retain(|name, _| masters.iter().any(|master| master.shown == *name));
+
     let all = try_join_all(
         masters
             .iter()
@@ -89,6 +98,7 @@ pub(super) async fn of(
         .flatten()
         .flat_map(|usage| usage.full_apps.clone())
         .collect();
+
     let rank = |usage: &Usage| {
         (
             usage.refusal.is_some(),
@@ -113,15 +123,13 @@ async fn of_master(
     deadline: Deadline,
 ) -> Result<Option<Usage>, StoreError> {
     let unavailable = |cause| StoreError::Unavailable(about(&master.shown, cause));
-    let session = master
-        .session(deadline)
-        .await
-        .map_err(StoreError::Unavailable)?;
+    let session = master.session(deadline).await?;
     let answers = deadline
         .limit(ask(&session))
         .await
         .map_err(|_| unavailable(NO_ANSWER))?;
     let (info, probe) = answers.map_err(|error| of_call(&master.shown, &error))?;
+
     if info.field("cluster_state") == Some("fail") {
         return Err(unavailable(
             "the Cluster lacks a master, or this node is cut off from the others",
@@ -133,6 +141,7 @@ async fn of_master(
         // A server that does not understand the probe may well take writes.
         _ => false,
     };
+
     let number = |name| {
         info.field(name)?
             .trim_start_matches("count=")
@@ -146,9 +155,11 @@ async fn of_master(
             Ok(None)
         };
     };
+
     let bytes = used.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0));
     let bytes_max = number("maxmemory").filter(|max| *max > 0);
     let free = bytes_max.unwrap_or(0).saturating_sub(bytes);
+
     let has_refused =
         refusals.are_recent(&master.shown, number("errorstat_OOM").unwrap_or(0), free);
     let refusal =

@@ -10,9 +10,10 @@ use switchboard_wire::stored::StoreError;
 use switchboard_wire::survey::{AppSize, StreamSize, Survey, SurveyQuery, app_part};
 
 use super::client::Client;
+use super::errors::CommandError;
 use super::keys::{self, KeyKind};
 use super::master::Master;
-use super::script::{self, Call, Measure, Operation};
+use super::script::{self, Call, Operation, StreamStats};
 
 /// Keys that a server looks at for one page. The calls for a page take a few milliseconds.
 const PAGE_KEYS: u32 = 256;
@@ -48,11 +49,11 @@ pub(super) async fn page(
         .arg("COUNT")
         .arg(PAGE_KEYS)
         .take();
-    let (next, keys): (u64, Vec<Vec<u8>>) = master.ask(&scan, deadline).await.map_err(|error| {
-        let needs = "lists of streams, and the removal of messages from idle streams and removed apps, need +scan";
-        let why = error.to_string();
-        StoreError::Unavailable(if why.contains("NOPERM") { format!("{why}; {needs}") } else { why })
-    })?;
+    let (next, keys): (u64, Vec<Vec<u8>>) = master
+        .ask(&scan, deadline)
+        .await
+        .map_err(|error| scan_failure(&error))?;
+
     let found = |key| {
         let key = String::from_utf8(key).ok()?;
         let (stream, kind) = keys::parse(&key)?;
@@ -63,6 +64,14 @@ pub(super) async fn page(
         })
     };
     Ok((keys.into_iter().filter_map(found).collect(), next))
+}
+
+fn scan_failure(error: &CommandError) -> StoreError {
+    let needs = "lists of streams, and the removal of messages from idle streams and removed apps, need +scan";
+    match error.code() {
+        Some("NOPERM") => StoreError::Unavailable(format!("{error}; {needs}")),
+        _ => StoreError::Unavailable(error.to_string()),
+    }
 }
 
 impl FoundKey {
@@ -82,10 +91,11 @@ impl FoundKey {
         retention: Retention,
         drops_idle: bool,
         deadline: Deadline,
-    ) -> Result<Option<Measure>, StoreError> {
+    ) -> Result<Option<StreamStats>, StoreError> {
         if !matches!(self.kind, KeyKind::Head | KeyKind::List) {
             return Ok(None);
         }
+
         let stream = Stream {
             key: Arc::clone(&self.stream),
             retention,
@@ -112,30 +122,30 @@ pub(super) async fn survey(
             .and_then(|(place, at)| place.parse().ok().zip(at.parse().ok()))
     };
     let (place, cursor): (usize, u64) = query.cursor.as_deref().and_then(parse).unwrap_or_default();
-    let (masters, mut survey) = (client.masters(deadline).await?, Survey::default());
+
+    let masters = client.masters(deadline).await?;
+    let mut survey = Survey::default();
     let Some(master) = masters.get(place) else {
         return Ok(survey);
     };
+
     let (found, cursor) = page(master, &query.prefix, cursor, deadline).await?;
     let calls: Vec<_> = found
         .iter()
         .map(|key| key.sweep(client, UNLIMITED, false, deadline))
         .collect();
     let measures = join_all(calls).await;
+
     for (key, measure) in found.iter().zip(measures) {
-        if let Some(Measure {
-            messages, bytes, ..
-        }) = measure?
-        {
-            survey.add(
-                StreamSize {
-                    key: key.stream.to_string(),
-                    messages,
-                    bytes,
-                },
-                query.count_max,
-            );
+        if let Some(measure) = measure? {
+            let size = StreamSize {
+                key: key.stream.to_string(),
+                messages: measure.messages,
+                bytes: measure.bytes,
+            };
+            survey.add(size, query.count_max);
         }
+
         let size = AppSize {
             bytes: key.own_bytes(),
             ..AppSize::default()
@@ -146,6 +156,7 @@ pub(super) async fn survey(
             .or_default()
             .add(size);
     }
+
     let place = place + usize::from(cursor == 0);
     survey.next = (place < masters.len()).then(|| format!("{place}:{cursor}"));
     Ok(survey)

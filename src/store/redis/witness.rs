@@ -20,7 +20,7 @@ const NUMBER: std::ops::Range<usize> = 24..32;
 
 /// Knowledge of a process about one server.
 #[derive(Clone)]
-pub(super) struct Testimony {
+pub(super) struct Observation {
     /// Empty before the first answer, and in a Cluster.
     pub(super) sighting: Bytes,
     /// Time until which the server may have taken messages, as far as this process knows.
@@ -29,7 +29,7 @@ pub(super) struct Testimony {
     is_deposed: bool,
 }
 
-impl Testimony {
+impl Observation {
     /// Knowledge of a process that has used no server yet.
     pub(super) fn none() -> Self {
         Self {
@@ -49,11 +49,11 @@ impl Testimony {
 }
 
 /// Reader of all answers of one connection.
-pub(super) struct Witness(Lock<Testimony>);
+pub(super) struct Witness(Lock<Observation>);
 
 impl Witness {
     pub(super) fn new() -> Self {
-        Self(Lock::new(Testimony::none()))
+        Self(Lock::new(Observation::none()))
     }
 
     /// Sighting for the next call.
@@ -64,32 +64,32 @@ impl Witness {
     /// Takes note of the answer of a script, and returns its result: nil if it has an unknown form.
     pub(super) fn observe(&self, answer: RedisResult<Value>) -> RedisResult<Value> {
         let mut known = self.0.lock();
-        if answer
-            .as_ref()
-            .err()
-            .is_none_or(|error| error.code().is_some())
-        {
+        let code = answer.as_ref().err().and_then(|error| error.code());
+        // An error without a code comes from the connection, not from the server.
+        if answer.is_ok() || code.is_some() {
             known.until = Instant::now();
         }
-        let answer =
-            answer.inspect_err(|error| known.is_deposed |= error.code() == Some(DEPOSED))?;
-        let Some((sighting, result)) = script::parts(answer) else {
+        known.is_deposed |= code == Some(DEPOSED);
+
+        let Some((sighting, result)) = script::parts(answer?) else {
             return Ok(Value::Nil);
         };
+
         // Callers take their answers in any order.
         if sighting.get(SERVER) != known.sighting.get(SERVER)
             || sighting.get(NUMBER) > known.sighting.get(NUMBER)
         {
-            (known.sighting, known.is_deposed) = (sighting, false);
+            known.sighting = sighting;
+            known.is_deposed = false;
         }
         Ok(result)
     }
 
-    /// Testimony at the end of the connection. A process that notices the end later than `silence`
-    /// after the last answer has stood still, and says nothing about that time.
-    pub(super) fn testimony(&self, silence: Duration) -> Testimony {
+    /// Observation at the end of the connection. A process that notices the end later than
+    /// `silence` after the last answer has stood still, and says nothing about that time.
+    pub(super) fn observation(&self, silence: Duration) -> Observation {
         let known = self.0.lock().clone();
-        Testimony {
+        Observation {
             until: Instant::now().min(known.until + silence),
             ..known
         }

@@ -10,11 +10,13 @@ pub(crate) async fn a_restart_keeps_messages_and_keys<F: Fixture>(fixture: &mut 
         .await
         .unwrap();
     let before = read_all(fixture.store(), &room).await;
+
     for _ in 0..2 {
         fixture.stop().await;
         fixture.resume().await;
         wait_until_up(fixture.store()).await;
     }
+
     let after = read_all(fixture.store(), &room).await;
     assert_eq!(
         (after.oldest, &after.entries),
@@ -31,9 +33,11 @@ pub(crate) async fn a_restart_keeps_messages_and_keys<F: Fixture>(fixture: &mut 
 }
 
 pub(crate) async fn a_rollback_shows_as_a_gap_in_every_stream(fixture: &mut impl Fixture) {
-    let (room, idle) = (stream("room"), stream("idle"));
+    let room = stream("room");
+    let idle = stream("idle");
     let kept = append(fixture.store(), &room, "a b").await[1].position;
     let idle_head = read_all(fixture.store(), &idle).await.head;
+
     fixture.save_copy().await;
     wait_until_up(fixture.store()).await;
     let lost = try_append(fixture.store(), keyed(&room, "lost", "k", 1))
@@ -41,6 +45,7 @@ pub(crate) async fn a_rollback_shows_as_a_gap_in_every_stream(fixture: &mut impl
         .unwrap()
         .position;
     append(fixture.store(), &idle, "unseen").await;
+
     fixture.roll_back().await;
     let store = fixture.store();
     wait_until_up(store).await;
@@ -65,13 +70,16 @@ pub(crate) async fn a_rollback_shows_as_a_gap_in_every_stream(fixture: &mut impl
 pub(crate) async fn reads_cross_the_hole_of_an_era(fixture: &mut impl Fixture) {
     let room = stream("room");
     let before = append(fixture.store(), &room, "a b").await;
+
     fixture.save_copy().await;
     wait_until_up(fixture.store()).await;
     let lost = append(fixture.store(), &room, "lost").await[0];
+
     fixture.roll_back().await;
     let store = fixture.store();
     wait_until_up(store).await;
     let after = append(store, &room, "c d").await;
+
     for (from, wanted) in [
         (Last(2), &["c", "d"][..]),
         (Last(3), &["b", "c", "d"]),
@@ -82,6 +90,7 @@ pub(crate) async fn reads_cross_the_hole_of_an_era(fixture: &mut impl Fixture) {
     ] {
         assert_eq!(bodies(&read(store, &room, from).await), wanted, "{from:?}");
     }
+
     let page = read_all(
         store,
         &Stream {
@@ -101,8 +110,10 @@ pub(crate) async fn a_flush_shows_as_a_gap(fixture: &mut impl Fixture) {
     let lost = try_append(fixture.store(), keyed(&room, "a", "k", 1))
         .await
         .unwrap();
+
     fixture.flush().await;
     wait_until_up(fixture.store()).await;
+
     let page = read_all(fixture.store(), &room).await;
     assert!(
         page.oldest.offset > lost.position.offset && page.entries.is_empty(),
@@ -119,14 +130,18 @@ pub(crate) async fn a_flush_shows_as_a_gap(fixture: &mut impl Fixture) {
 
 pub(crate) async fn a_full_store_still_reads_and_deletes(fixture: &mut impl Fixture) {
     fixture.limit_size().await;
-    let (store, room, body) = (fixture.store(), stream("room"), vec![b'x'; 128 << 10]);
+    let store = fixture.store();
+    let room = stream("room");
+    let body = vec![b'x'; 128 << 10];
     wait_until_up(store).await;
     let usage = async || store.usage().await.unwrap().unwrap();
-    let (empty, mut links) = (usage().await, Vec::new());
+    let empty = usage().await;
+    let mut links = Vec::new();
     assert!(
         empty.refusal.is_none() && empty.bytes_max > Some(empty.bytes),
         "{empty:?}"
     );
+
     let refused = loop {
         match try_append(store, message(&room, &body)).await {
             Ok(link) => links.push(link),
@@ -135,6 +150,7 @@ pub(crate) async fn a_full_store_still_reads_and_deletes(fixture: &mut impl Fixt
         assert!(links.len() < 64, "the store is never full");
     };
     assert!(matches!(refused, StoreError::Full(_)), "{refused:?}");
+
     let full = usage().await;
     assert!(
         full.refusal.is_some() && full.bytes > empty.bytes,
@@ -145,6 +161,7 @@ pub(crate) async fn a_full_store_still_reads_and_deletes(fixture: &mut impl Fixt
         (page.head, page.entries[0].link),
         (links[links.len() - 1].position, links[links.len() - 1])
     );
+
     assert_eq!(store.delete(room.clone()).await, Ok(links.len() as u64));
     wait_until("there is room again", async || {
         try_append(store, message(&room, &body)).await.is_ok()
@@ -155,6 +172,7 @@ pub(crate) async fn a_full_store_still_reads_and_deletes(fixture: &mut impl Fixt
 pub(crate) async fn a_stopped_store_fails_and_stores_nothing(fixture: &mut impl Fixture) {
     let room = stream("room");
     append(fixture.store(), &room, "a").await;
+
     fixture.stop().await;
     let store = fixture.store();
     wait_until("nothing is sent any more", async || {
@@ -171,6 +189,7 @@ pub(crate) async fn a_stopped_store_fails_and_stores_nothing(fixture: &mut impl 
             && store.delete(room.clone()).await.is_err()
     );
     assert!(store.usage().await.is_err());
+
     fixture.resume().await;
     wait_until_up(fixture.store()).await;
     assert_eq!(bodies(&read_all(fixture.store(), &room).await), ["a"]);

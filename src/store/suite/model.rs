@@ -41,15 +41,15 @@ impl ModelStream {
                 }
             );
         }
+
         let link = result.clone().unwrap();
         assert_eq!(link.previous(), self.head);
         self.head = link.position;
-        self.keys.extend(
-            append
-                .key
-                .map(|key| (key.id.to_string(), (key.digest, link))),
-        );
+        if let Some(key) = append.key {
+            self.keys.insert(key.id.to_string(), (key.digest, link));
+        }
         self.messages.push_back((link, append.body));
+
         let Retention { count, bytes, .. } = self.stream.retention;
         while self.messages.len() > count as usize
             || self
@@ -72,7 +72,8 @@ impl ModelStream {
                 .count(),
             ReadFrom::Last(count) => self.messages.len().saturating_sub(count as usize),
         };
-        let (mut wanted, mut bytes) = (Vec::new(), 0);
+        let mut wanted = Vec::new();
+        let mut bytes = 0;
         for message in self
             .messages
             .iter()
@@ -85,6 +86,7 @@ impl ModelStream {
             }
             wanted.push(message.clone());
         }
+
         let oldest = self
             .messages
             .front()
@@ -138,6 +140,7 @@ pub(crate) async fn random_operations_agree_with_a_model(fixture: &mut impl Fixt
             keys: BTreeMap::new(),
         });
     }
+
     for _ in 0..effort(200, 5000) {
         let model = &mut models[dice.below(3) as usize];
         match dice.below(20) {
@@ -166,7 +169,8 @@ pub(crate) async fn random_operations_agree_with_a_model(fixture: &mut impl Fixt
                 } else {
                     ReadFrom::Last(dice.below(9))
                 };
-                let (count_max, bytes_max) = (dice.below(8), dice.below(80));
+                let count_max = dice.below(8);
+                let bytes_max = dice.below(80);
                 let read = Read {
                     stream: model.stream.clone(),
                     from,

@@ -14,7 +14,9 @@ fn limited(key: &str, retention: Retention) -> Stream {
 }
 
 pub(crate) async fn messages_form_a_chain_from_the_first_head(fixture: &mut impl Fixture) {
-    let (store, room, began_ms) = (fixture.store(), stream("room"), clock::wall_ms());
+    let store = fixture.store();
+    let room = stream("room");
+    let began_ms = clock::wall_ms();
     let empty = read_all(store, &room).await;
     assert_eq!((empty.oldest, empty.entries.len()), (empty.head, 0));
     assert!(
@@ -31,6 +33,7 @@ pub(crate) async fn messages_form_a_chain_from_the_first_head(fixture: &mut impl
     .concat();
     let previous: Vec<_> = links.iter().map(Link::previous).collect();
     assert_eq!(previous, [empty.head, links[0].position, links[1].position]);
+
     let page = read_all(store, &room).await;
     assert_eq!(
         (page.oldest, page.head, bodies(&page)),
@@ -48,6 +51,7 @@ pub(crate) async fn messages_form_a_chain_from_the_first_head(fixture: &mut impl
             .all(|entry| (began_ms..=clock::wall_ms()).contains(&entry.at_ms)),
         "{page:?}"
     );
+
     for (from, wanted) in [
         (After(links[0].position.offset), &["b", "c"][..]),
         (After(links[2].position.offset), &[]),
@@ -58,6 +62,7 @@ pub(crate) async fn messages_form_a_chain_from_the_first_head(fixture: &mut impl
     ] {
         assert_eq!(bodies(&read(store, &room, from).await), wanted, "{from:?}");
     }
+
     let bounds = store
         .read(Read {
             count_max: 0,
@@ -75,7 +80,8 @@ pub(crate) async fn messages_form_a_chain_from_the_first_head(fixture: &mut impl
 }
 
 pub(crate) async fn concurrent_senders_share_one_order(fixture: &mut impl Fixture) {
-    let (store, room) = (fixture.store(), &stream("room"));
+    let store = fixture.store();
+    let room = &stream("room");
     let send = |sender: u32| async move {
         let mut links = Vec::new();
         for number in 0..10 {
@@ -89,6 +95,7 @@ pub(crate) async fn concurrent_senders_share_one_order(fixture: &mut impl Fixtur
         links
     };
     let sent = join_all((0..8).map(send)).await;
+
     let page = read_all(store, room).await;
     assert_eq!(page.entries.len(), 80);
     assert!(
@@ -127,12 +134,11 @@ pub(crate) async fn the_oldest_messages_give_way_to_count_and_bytes(fixture: &mu
 }
 
 pub(crate) async fn messages_expire_and_the_head_stays(fixture: &mut impl Fixture) {
-    let (store, room) = (
-        fixture.store(),
-        limited("room", Retention { age_s: 1, ..WIDE }),
-    );
+    let store = fixture.store();
+    let room = limited("room", Retention { age_s: 1, ..WIDE });
     let began_ms = clock::wall_ms();
     let head = append(store, &room, "a b").await[1].position;
+
     wait_until("the messages expire", async || {
         read_all(store, &room).await.entries.is_empty()
     })
@@ -162,8 +168,10 @@ pub(crate) async fn a_read_obeys_lowered_limits(fixture: &mut impl Fixture) {
         (page.oldest, bodies(&page)),
         (links[0].position, vec!["b", "c", "d"])
     );
+
     let page = read_all(store, &limited("room", Retention { bytes: 1, ..WIDE })).await;
     assert_eq!((page.oldest, bodies(&page)), (links[2].position, vec!["d"]));
+
     let brief = limited("room", Retention { age_s: 1, ..WIDE });
     wait_until("the lower age applies", async || {
         read_all(store, &brief).await.oldest == links[3].position
@@ -172,7 +180,9 @@ pub(crate) async fn a_read_obeys_lowered_limits(fixture: &mut impl Fixture) {
 }
 
 pub(crate) async fn a_key_stores_its_message_once(fixture: &mut impl Fixture) {
-    let (store, room, other) = (fixture.store(), stream("room"), stream("other"));
+    let store = fixture.store();
+    let room = stream("room");
+    let other = stream("other");
     let first = keyed(&room, "a", "k", u64::MAX);
     let batch = vec![
         first.clone(),
@@ -200,8 +210,11 @@ pub(crate) async fn a_key_stores_its_message_once(fixture: &mut impl Fixture) {
 }
 
 pub(crate) async fn a_delete_leaves_the_head(fixture: &mut impl Fixture) {
-    let (store, room, other) = (fixture.store(), stream("room"), stream("room2"));
+    let store = fixture.store();
+    let room = stream("room");
+    let other = stream("room2");
     assert_eq!(store.delete(room.clone()).await, Ok(0));
+
     let head = append(store, &room, "a b c").await[2].position;
     append(store, &other, "x").await;
     assert_eq!(
@@ -211,6 +224,7 @@ pub(crate) async fn a_delete_leaves_the_head(fixture: &mut impl Fixture) {
         ),
         (Ok(3), Ok(0))
     );
+
     assert_eq!(
         read_all(store, &room).await,
         Page {
@@ -224,11 +238,13 @@ pub(crate) async fn a_delete_leaves_the_head(fixture: &mut impl Fixture) {
 }
 
 pub(crate) async fn odd_names_are_separate_streams(fixture: &mut impl Fixture) {
-    let (store, long) = (fixture.store(), "ü".repeat(300));
+    let store = fixture.store();
+    let long = "ü".repeat(300);
     let names = [
         "a", "A", "a:", "a:h", "a:m", "{a}", "a}", "{}", "}{", "a b\r\n", "a\0", "a\u{1f}b", "*",
         "%7B", &long,
     ];
+
     let batch = names
         .iter()
         .map(|name| keyed(&stream(name), name, "k}:{", 1))
@@ -241,7 +257,8 @@ pub(crate) async fn odd_names_are_separate_streams(fixture: &mut impl Fixture) {
 
 /// Together they exceed a frame between processes.
 pub(crate) async fn large_messages_come_back_whole(fixture: &mut impl Fixture) {
-    let (store, room) = (fixture.store(), stream("room"));
+    let store = fixture.store();
+    let room = stream("room");
     let pattern: Vec<u8> = (0..=255).collect();
     let sent: Vec<Vec<u8>> = (0..5)
         .map(|extra| pattern.repeat(3600 + extra))
@@ -251,6 +268,7 @@ pub(crate) async fn large_messages_come_back_whole(fixture: &mut impl Fixture) {
         .append(sent.iter().map(|body| message(&room, body)).collect())
         .await;
     assert!(results.iter().all(Result::is_ok), "{results:?}");
+
     let first = store
         .read(Read {
             bytes_max: 1,
@@ -259,7 +277,8 @@ pub(crate) async fn large_messages_come_back_whole(fixture: &mut impl Fixture) {
         .await
         .unwrap();
     assert_eq!(first.entries.len(), 1);
-    let (mut received, mut offset) = (Vec::new(), 0);
+    let mut received = Vec::new();
+    let mut offset = 0;
     while offset < first.head.offset {
         let page = store
             .read(Read {

@@ -53,7 +53,8 @@ pub(super) fn sized(stream: &Stream, sender: u32, bytes: usize) -> Append {
 impl Bench {
     /// Empty store, and a rule for each of these apps.
     pub(super) fn of(apps: impl IntoIterator<Item = u64>) -> Self {
-        let (dir, mut rules) = (tempfile::tempdir().unwrap(), MessageRules::default());
+        let dir = tempfile::tempdir().unwrap();
+        let mut rules = MessageRules::default();
         rules.change(RuleChange::Store(StoreChoice::new(1, false)));
         let room = Room {
             size_max: SIZE_MAX,
@@ -70,8 +71,9 @@ impl Bench {
             now_ms: 1 << 40,
             dir,
         };
-        apps.into_iter()
-            .for_each(|app| bench.set_rule(app, "*", WIDE));
+        for app in apps {
+            bench.set_rule(app, "*", WIDE);
+        }
         bench.confirm();
         bench
     }
@@ -87,7 +89,8 @@ impl Bench {
     /// Replaces the rule of an app, whose id is its generation.
     pub(super) fn set_rule(&mut self, generation: u64, users: &str, retention: Retention) {
         let app: Arc<str> = generation.to_string().into();
-        let (name, users) = (scope::scoped(&app, "rule"), vec![users.into()]);
+        let name = scope::scoped(&app, "rule");
+        let users = vec![users.into()];
         let rules = vec![Arc::new(MessageRule {
             name,
             topics: Vec::new(),
@@ -127,7 +130,9 @@ impl Bench {
     }
 
     pub(super) fn write<T>(&mut self, work: impl FnOnce(&mut StreamWriter<'_>) -> T) -> T {
-        let (room, now_ms, mut result) = (self.room, self.now_ms, None);
+        let room = self.room;
+        let now_ms = self.now_ms;
+        let mut result = None;
         let written = self.file.write(|records| {
             result = Some(work(&mut StreamWriter {
                 records,
@@ -166,7 +171,8 @@ impl Bench {
 
     /// Size of the streams whose keys begin like the key of this one.
     pub(super) fn size_of(&self, start: &Stream) -> AppSize {
-        let (table, mut sum) = (self.file.snapshot().unwrap(), AppSize::default());
+        let table = self.file.snapshot().unwrap();
+        let mut sum = AppSize::default();
         let mut query = SurveyQuery {
             prefix: start.key.to_string(),
             count_max: 0,
@@ -174,7 +180,9 @@ impl Bench {
         };
         loop {
             let step = survey(&table, &query).unwrap();
-            step.apps.into_values().for_each(|size| sum.add(size));
+            for size in step.apps.into_values() {
+                sum.add(size);
+            }
             query.cursor = step.next;
             if query.cursor.is_none() {
                 return sum;

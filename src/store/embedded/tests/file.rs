@@ -9,7 +9,9 @@ use switchboard_test_support::golden;
 use switchboard_wire::store_link::Checkpoint;
 use switchboard_wire::stored::{Page, ReadFrom};
 
-use crate::embedded::file::{DAMAGED, NAME, OpenError, StoreFile};
+use crate::embedded::error::FileError;
+use crate::embedded::file::StoreFile;
+use crate::embedded::folder::{DAMAGED, NAME};
 use crate::embedded::receipt;
 use crate::embedded::records::{FORMAT, FORMAT_KEY, encode};
 use crate::embedded::room::{DiskSpace, Room};
@@ -72,7 +74,8 @@ fn sweeps_remove_all_that_nobody_touches_again_in_steps() {
             writer.append(&append).unwrap().unwrap();
         }
     });
-    let (own, heads) = (2, 3 * 2);
+    let own = 2;
+    let heads = 3 * 2;
     assert_eq!(sweep(&mut file, 599_999), own + heads + 30 + 30 * 2);
     assert_eq!(sweep(&mut file, HOUR_MS - 1), own + heads + 30);
     assert!(after(&mut file, HOUR_MS, |writer| writer.sweep(4).unwrap()));
@@ -83,11 +86,14 @@ fn sweeps_remove_all_that_nobody_touches_again_in_steps() {
 
 #[test]
 fn reads_keep_a_head_alive_with_at_most_one_write_a_day() {
-    let (dir, room) = (tempfile::tempdir().unwrap(), stream("room"));
+    let dir = tempfile::tempdir().unwrap();
+    let room = stream("room");
     let mut file = StoreFile::open(dir.path()).unwrap();
-    let (head, mut writes) = (read(&mut file, 0, &room).head, 0);
+    let head = read(&mut file, 0, &room).head;
+    let mut writes = 0;
     for hours in (0..20 * 24).step_by(6) {
-        let (bounds, ms) = (request(&room, ReadFrom::Last(0)), hours * HOUR_MS);
+        let bounds = request(&room, ReadFrom::Last(0));
+        let ms = hours * HOUR_MS;
         if read_only(
             &file.snapshot().unwrap(),
             &bounds,
@@ -126,7 +132,9 @@ fn a_stream_at_its_limits_reuses_the_space_of_the_file() {
     for _ in 0..100 {
         let append = message(&room, [7; 10_000]);
         after(&mut file, 0, |writer| {
-            (0..4).for_each(|_| assert!(writer.append(&append).unwrap().is_ok()))
+            for _ in 0..4 {
+                assert!(writer.append(&append).unwrap().is_ok());
+            }
         });
     }
     assert!(
@@ -177,7 +185,8 @@ fn only_a_mark_that_the_file_lacks_begins_an_era_and_only_once() {
 
 #[test]
 fn a_copy_of_the_file_begins_an_era_without_a_witness() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let mut file = StoreFile::open(dir.path()).unwrap();
     // Clocks of file systems are coarse.
     let Some(created_ns) = &mut file.state.created_ns else {
@@ -209,10 +218,8 @@ pub(super) fn receipts(dir: &Path) -> Vec<PathBuf> {
 #[test]
 fn a_file_that_is_overwritten_in_place_begins_an_era_without_a_witness() {
     let dir = tempfile::tempdir().unwrap();
-    let (open, path) = (
-        || StoreFile::open(dir.path()).unwrap(),
-        dir.path().join(NAME),
-    );
+    let open = || StoreFile::open(dir.path()).unwrap();
+    let path = dir.path().join(NAME);
     let mut file = open();
     let copy = fs::read(&path).unwrap();
     after(&mut file, 0, |_| ());
@@ -233,12 +240,11 @@ fn golden_receipts_of_format_1_are_read_and_written() {
     // A receipt may lag. The last number is its creation time, or 0 if that is unknown.
     for (end, eras) in [("0-0", 0), ("1-0", 0), ("a-0", 1), ("1-1f", 1)] {
         let file = open();
-        let (era, incarnation) = (file.state.era, file.checkpoint().incarnation);
+        let era = file.state.era;
+        let incarnation = file.checkpoint().incarnation;
         drop(file);
-        let (start, written) = (
-            format!("receipt-1-{incarnation:x}"),
-            receipts(dir.path()).remove(0),
-        );
+        let start = format!("receipt-1-{incarnation:x}");
+        let written = receipts(dir.path()).remove(0);
         let created = written
             .to_str()
             .unwrap()
@@ -265,7 +271,7 @@ fn a_file_of_a_later_format_is_left_alone() {
     for _ in 0..2 {
         assert!(matches!(
             StoreFile::open(dir.path()),
-            Err(OpenError::LaterFormat(2))
+            Err(FileError::LaterFormat(2))
         ));
     }
     assert!(!dir.path().join(DAMAGED).exists());
@@ -294,7 +300,8 @@ fn unpacked(bytes: &[u8]) -> Vec<u8> {
 fn the_golden_file_of_format_1_opens() {
     let fixture =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/message-store-1.hex");
-    let (dir, room) = (tempfile::tempdir().unwrap(), stream("room"));
+    let dir = tempfile::tempdir().unwrap();
+    let room = stream("room");
     if !fixture.exists() {
         let mut file = StoreFile::open(dir.path()).unwrap();
         file.state.created_ns = None;

@@ -15,13 +15,11 @@ use crate::suite::{keyed, message, request, stream};
 #[test]
 fn golden_frames_of_version_13() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    let (room, checkpoint) = (
-        stream("room"),
-        Checkpoint {
-            incarnation: u64::MAX,
-            commit: 300,
-        },
-    );
+    let room = stream("room");
+    let checkpoint = Checkpoint {
+        incarnation: u64::MAX,
+        commit: 300,
+    };
     let operations = [
         StoreOperation::Check,
         StoreOperation::Append(vec![message(&room, "a"), keyed(&room, "b", "k", 9)]),

@@ -29,7 +29,8 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::file::{DAMAGED, NAME};
+use super::error::LookupError;
+use super::folder::{DAMAGED, NAME};
 use super::placement::Placement;
 use super::*;
 use crate::suite::{
@@ -59,7 +60,7 @@ impl Placement for Members {
         Box::pin(ready(Ok(())))
     }
 
-    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, String>> {
+    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, LookupError>> {
         Box::pin(ready(Ok(self.addresses.lock()[node as usize - 1].clone())))
     }
 
@@ -97,7 +98,8 @@ struct StoreNode {
 async fn accept(listener: Listener, state: watch::Receiver<NodeState>) {
     let mut streams = JoinSet::new();
     loop {
-        let (socket, mut state) = (listener.accept().await.0, state.clone());
+        let socket = listener.accept().await.0;
+        let mut state = state.clone();
         streams.spawn(async move {
             let thawed = state
                 .wait_for(|state| !matches!(state, NodeState::Frozen))
@@ -150,10 +152,8 @@ impl StoreNode {
             .addresses
             .lock()
             .push(listener.address().to_string());
-        let (id, state) = (
-            members.addresses.lock().len() as u64,
-            watch::Sender::new(NodeState::Stopped),
-        );
+        let id = members.addresses.lock().len() as u64;
+        let state = watch::Sender::new(NodeState::Stopped);
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, state.subscribe()));
         let mut node = Self {
@@ -220,7 +220,8 @@ impl Fixture for StoreNode {
     }
 
     async fn resume(&mut self) {
-        let (free, disk) = (Arc::clone(&self.free), Arc::clone(&self.disk));
+        let free = Arc::clone(&self.free);
+        let disk = Arc::clone(&self.disk);
         let disk = Box::new(move || {
             drop(disk.lock());
             DiskSpace {
@@ -282,7 +283,8 @@ run_suite!(StoreNode);
 
 #[tokio::test]
 async fn an_idle_process_reports_a_rollback_to_a_node_that_has_no_witness_of_its_own() {
-    let (mut node, room) = (StoreNode::running().await, stream("room"));
+    let mut node = StoreNode::running().await;
+    let room = stream("room");
     let kept = append(node.store(), &room, "a").await[0].position;
     node.save_copy().await;
     wait_until_up(node.store()).await;
@@ -298,12 +300,15 @@ async fn an_idle_process_reports_a_rollback_to_a_node_that_has_no_witness_of_its
 
 #[tokio::test]
 async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
-    let (mut node, room) = (StoreNode::running().await, stream("room"));
+    let mut node = StoreNode::running().await;
+    let room = stream("room");
     let flip = |bytes: &mut Vec<u8>| {
         let found: Vec<usize> = (0..bytes.len())
             .filter(|at| bytes[*at..].starts_with(b"precious"))
             .collect();
-        found.into_iter().for_each(|at| bytes[at] ^= 1);
+        for at in found {
+            bytes[at] ^= 1;
+        }
     };
     let damages: [fn(&mut Vec<u8>); 3] = [
         flip,
@@ -348,7 +353,8 @@ async fn a_file_that_can_not_be_opened_is_named_and_tried_again() {
 
 #[tokio::test]
 async fn the_store_is_full_before_the_log_needs_its_reserve() {
-    let (node, room) = (StoreNode::running().await, stream("room"));
+    let node = StoreNode::running().await;
+    let room = stream("room");
     let store = node.store();
     let is_full = async |stream| {
         matches!(
@@ -382,7 +388,8 @@ async fn the_store_is_full_before_the_log_needs_its_reserve() {
 
 #[tokio::test]
 async fn callers_of_a_frozen_node_learn_of_it_once_and_then_fail_at_once() {
-    let (node, room) = (StoreNode::running().await, stream("room"));
+    let node = StoreNode::running().await;
+    let room = stream("room");
     let running = node.state.send_replace(NodeState::Frozen);
     let send = || try_append(node.store(), message(&room, "a"));
     let failures = join_all((0..50).map(|_| send())).await;
@@ -406,7 +413,8 @@ async fn callers_of_a_frozen_node_learn_of_it_once_and_then_fail_at_once() {
     reason = "the lock stands for a disk that hangs"
 )]
 async fn a_stalled_disk_delays_no_caller_for_long() {
-    let (node, room) = (StoreNode::running().await, stream("room"));
+    let node = StoreNode::running().await;
+    let room = stream("room");
     let stall = node.disk.lock();
     wait_until("the store refuses at once", async || {
         let failure = try_append(node.store(), message(&room, "a"))

@@ -19,7 +19,8 @@ async fn two_nodes() -> (StoreNode, StoreNode) {
 
 /// Asks for a copy until it has ended.
 async fn copy_to(client: &EmbeddedClient, to: u64) -> CopyState {
-    let (id, mut last) = (random::number(), CopyState::Idle);
+    let id = random::number();
+    let mut last = CopyState::Idle;
     wait_until("the copy ends", async || {
         last = client
             .copy(CopyRequest::Begin { id, to: Some(to) })
@@ -48,7 +49,8 @@ async fn under_load(
     stream: &Stream,
     work: impl Future<Output = ()>,
 ) -> Vec<Link> {
-    let (is_done, mut links) = (Cell::new(false), Vec::<Link>::new());
+    let is_done = Cell::new(false);
+    let mut links = Vec::<Link>::new();
     let load = async {
         let mut is_last = false;
         while !is_last {
@@ -78,14 +80,13 @@ async fn fill(store: &dyn MessageStore, stream: &Stream, word: &str) {
 
 #[tokio::test]
 async fn a_store_moves_there_and_back_under_load_with_messages_positions_and_keys() {
-    let ((first, second), large) = (two_nodes().await, stream("large"));
-    let (store, busy) = (
-        first.store(),
-        Stream {
-            retention: Retention { count: 3, ..WIDE },
-            ..stream("busy")
-        },
-    );
+    let (first, second) = two_nodes().await;
+    let large = stream("large");
+    let store = first.store();
+    let busy = Stream {
+        retention: Retention { count: 3, ..WIDE },
+        ..stream("busy")
+    };
     // The scan passes the busy stream first, and its messages come and go behind the scan.
     let link = try_append(store, keyed(&busy, "once", "k", 1)).await;
     fill(store, &large, "a").await;
@@ -119,7 +120,8 @@ async fn a_store_moves_there_and_back_under_load_with_messages_positions_and_key
 #[tokio::test]
 async fn a_handover_outlasts_crashes_of_both_nodes_and_neither_serves_before_the_leader_records_it()
 {
-    let ((mut first, mut second), room) = (two_nodes().await, stream("room"));
+    let (mut first, mut second) = two_nodes().await;
+    let room = stream("room");
     let head = append(first.store(), &room, "a").await[0].position;
     let handed_over = copy_to(&first.client, 2).await;
     first.restart(|_| {}).await;
@@ -139,7 +141,8 @@ async fn a_handover_outlasts_crashes_of_both_nodes_and_neither_serves_before_the
 
 #[tokio::test]
 async fn a_store_stays_if_the_other_node_has_no_room_is_down_or_leaves() {
-    let ((first, mut second), room) = (two_nodes().await, stream("room"));
+    let (first, mut second) = two_nodes().await;
+    let room = stream("room");
     fill(first.store(), &room, "a").await;
     let fails = async |cause: &str| {
         let state = copy_to(&first.client, 2).await;
@@ -178,7 +181,9 @@ async fn a_store_stays_if_the_other_node_has_no_room_is_down_or_leaves() {
 
 #[tokio::test]
 async fn a_compaction_under_load_erases_deleted_texts_and_shows_no_gap_after_a_restart() {
-    let (mut node, secret, room) = (StoreNode::running().await, stream("secret"), stream("room"));
+    let mut node = StoreNode::running().await;
+    let secret = stream("secret");
+    let room = stream("room");
     fill(node.store(), &secret, "confidential").await;
     append(node.store(), &room, "kept").await;
     node.store().delete(secret).await.unwrap();
@@ -213,7 +218,8 @@ async fn a_compaction_under_load_erases_deleted_texts_and_shows_no_gap_after_a_r
 
 #[tokio::test]
 async fn planned_stops_fail_no_call_and_store_nothing_twice() {
-    let (mut node, room) = (StoreNode::running().await, stream("room"));
+    let mut node = StoreNode::running().await;
+    let room = stream("room");
     let callers = [0, 1, 2].map(|_| client(&node.members, None));
     for caller in &callers {
         wait_until_up(caller).await;
@@ -227,7 +233,8 @@ async fn planned_stops_fail_no_call_and_store_nothing_twice() {
             }
         }
     };
-    let (inner, outer) = (stream("inner"), stream("outer"));
+    let inner = stream("inner");
+    let outer = stream("outer");
     under_load(
         &callers[0],
         &outer,
@@ -239,7 +246,8 @@ async fn planned_stops_fail_no_call_and_store_nothing_twice() {
 
 #[tokio::test]
 async fn an_idle_caller_that_has_a_notice_sends_no_message_to_the_node_that_ends() {
-    let (mut node, room) = (StoreNode::running().await, stream("room"));
+    let mut node = StoreNode::running().await;
+    let room = stream("room");
     let caller = client(&node.members, None);
     wait_until_up(&caller).await;
     node.host().stop().await;
@@ -253,7 +261,8 @@ async fn an_idle_caller_that_has_a_notice_sends_no_message_to_the_node_that_ends
 
 #[tokio::test]
 async fn the_store_tells_where_a_stream_stood_at_the_latest_stop() {
-    let (mut node, room) = (StoreNode::running().await, stream("room"));
+    let mut node = StoreNode::running().await;
+    let room = stream("room");
     let head = append(node.store(), &room, "a").await[0].position;
     node.host().stop().await;
     wait_until("the client knows", async || {

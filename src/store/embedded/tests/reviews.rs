@@ -14,7 +14,11 @@ const DAY_S: u32 = 24 * 3600;
 /// Stores 30 messages with keys for each of 10 users.
 fn store(bench: &mut Bench, stream: impl Fn(u64) -> Stream) {
     let nth = |n: u64| keyed(&stream(n % 10), "text", &n.to_string(), 1);
-    bench.write(|writer| (0..300).for_each(|n| assert!(writer.append(&nth(n)).unwrap().is_ok())));
+    bench.write(|writer| {
+        for n in 0..300 {
+            assert!(writer.append(&nth(n)).unwrap().is_ok());
+        }
+    });
 }
 
 fn messages(bench: &Bench, app: u64) -> u64 {
@@ -29,7 +33,8 @@ fn records(bench: &Bench) -> u64 {
 fn all_records_of_a_removed_app_leave_in_bounded_steps() {
     let mut bench = Bench::of([1, 2]);
     store(&mut bench, |user| inbox(2, user));
-    let (kept, bytes) = (records(&bench), bench.file.state.bytes);
+    let kept = records(&bench);
+    let bytes = bench.file.state.bytes;
     store(&mut bench, |user| inbox(1, user));
     bench.read(&inbox(1, "idle"));
     bench.rules.change(RuleChange::Removed("1".into()));
@@ -54,9 +59,9 @@ fn streams_of_a_former_generation_leave() {
         retention: WIDE,
     };
     let prefixes = ["", "g1/", "g2/"];
-    prefixes
-        .iter()
-        .for_each(|prefix| store(&mut bench, |user| renamed(prefix, &user.to_string())));
+    for prefix in prefixes {
+        store(&mut bench, |user| renamed(prefix, &user.to_string()));
+    }
     bench.rules.change(RuleChange::Store(StoreChoice {
         generation: 2,
         ..StoreChoice::new(1, false)
@@ -70,10 +75,13 @@ fn streams_of_a_former_generation_leave() {
 
 #[test]
 fn rules_remove_nothing_that_is_newer_than_their_confirmation() {
-    let (long_ago, mut bench) = (Instant::now(), Bench::of([1]));
+    let long_ago = Instant::now();
+    let mut bench = Bench::of([1]);
     // This node lags: it lacks the app 2, and the raised limit of the app 1.
     bench.set_rule(1, "*", Retention { count: 1, ..WIDE });
-    (1..=2).for_each(|app| store(&mut bench, |user| inbox(app, user)));
+    for app in 1..=2 {
+        store(&mut bench, |user| inbox(app, user));
+    }
     bench.confirm();
     for _ in 0..2 {
         bench.sweep();
@@ -109,13 +117,11 @@ fn a_stream_that_was_newer_than_the_rules_is_judged_later() {
 
 #[test]
 fn changed_limits_reach_streams_that_nobody_touches() {
-    let (mut bench, year) = (
-        Bench::of([1]),
-        Retention {
-            age_s: 366 * DAY_S,
-            ..WIDE
-        },
-    );
+    let mut bench = Bench::of([1]);
+    let year = Retention {
+        age_s: 366 * DAY_S,
+        ..WIDE
+    };
     store(&mut bench, |user| inbox(1, user));
     for (users, limits, seconds, left) in [
         ("*", year, DAY_S, 300),
@@ -143,7 +149,8 @@ fn changed_limits_reach_streams_that_nobody_touches() {
 
 #[test]
 fn a_lower_age_shortens_the_life_of_more_heads_than_one_step_takes() {
-    let (mut bench, count) = (Bench::of([1]), STEP_HEADS as u64 + 10);
+    let mut bench = Bench::of([1]);
+    let count = STEP_HEADS as u64 + 10;
     bench.room.size_max = u64::MAX;
     let long = |user| Stream {
         retention: Retention {
@@ -163,7 +170,9 @@ fn a_lower_age_shortens_the_life_of_more_heads_than_one_step_takes() {
         )
     };
     bench.write(|writer| {
-        (0..count).for_each(|user| drop(writer.read(&read(user)).unwrap().unwrap()))
+        for user in 0..count {
+            drop(writer.read(&read(user)).unwrap().unwrap());
+        }
     });
     bench.settle();
     assert_eq!(bench.size_of(&inbox(1, "")).streams, count);

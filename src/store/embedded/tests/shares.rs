@@ -15,7 +15,11 @@ fn to_new_users(app: u64, account: u32, bytes: usize) -> impl Fn(u64) -> Append 
 
 fn follow_new_users(bench: &mut Bench, app: u64, start: &str, count: u64) {
     let read = |n| request(&inbox(app, format!("{start}{n:0>200}")), ReadFrom::Last(0));
-    bench.write(|writer| (0..count).for_each(|n| drop(writer.read(&read(n)).unwrap().unwrap())));
+    bench.write(|writer| {
+        for n in 0..count {
+            writer.read(&read(n)).unwrap().unwrap();
+        }
+    });
     bench.sweep();
 }
 
@@ -50,7 +54,9 @@ fn an_app_among_others_leaves_them_room_without_any_eviction() {
     assert!(bench.fill(to_new_users(1, 1, 2000)).contains("its share"));
     let kept = bench.size_of(&inbox(1, ""));
     assert!((87..=88).contains(&bench.percent_of(1)));
-    (0..10).for_each(|n| assert!(bench.append(&sized(&inbox(2, n), 1, 10_000)).is_ok()));
+    for n in 0..10 {
+        assert!(bench.append(&sized(&inbox(2, n), 1, 10_000)).is_ok());
+    }
     assert_eq!(bench.size_of(&inbox(1, "")), kept);
 }
 
@@ -212,19 +218,18 @@ fn a_reader_displaces_no_message_from_a_full_store() {
 
 #[test]
 fn idempotency_keys_count_for_their_app_and_give_way_only_with_a_gap() {
-    let (mut bench, ticker) = (
-        Bench::of([1]),
-        Stream {
-            retention: Retention { count: 1, ..WIDE },
-            ..inbox(1, "a")
-        },
-    );
+    let mut bench = Bench::of([1]);
+    let ticker = Stream {
+        retention: Retention { count: 1, ..WIDE },
+        ..inbox(1, "a")
+    };
     let nth = |n: u64| Append {
         account: 1,
         ..keyed(&ticker, "x", &format!("{n:064}"), 1)
     };
     bench.fill(nth);
-    let (counted, stored) = (bench.bytes_of(1), bench.file.state.bytes);
+    let counted = bench.bytes_of(1);
+    let stored = bench.file.state.bytes;
     assert!(
         counted.abs_diff(stored) < 100 && stored <= SIZE_MAX + SIZE_MAX / 16 + 300,
         "{counted} {stored}"
@@ -247,12 +252,14 @@ fn a_full_store_takes_a_message_that_replaces_older_ones() {
             ..WIDE
         },
     ] {
-        let (mut bench, stream) = (Bench::of([1, 2]), |user| Stream {
+        let mut bench = Bench::of([1, 2]);
+        let stream = |user| Stream {
             retention: limits,
             ..inbox(1, user)
-        });
+        };
         bench.fill(|n| sized(&stream(n / 2), 1, 2000));
-        let (kept, body) = (bench.size_of(&inbox(1, "")).messages, "x".repeat(2100));
+        let kept = bench.size_of(&inbox(1, "")).messages;
+        let body = "x".repeat(2100);
         for n in 0..20 {
             bench
                 .append(&keyed(&stream(n % 2), &body, &n.to_string(), 1))
@@ -274,13 +281,11 @@ fn a_full_store_takes_a_message_that_replaces_older_ones() {
 #[test]
 fn shares_also_apply_to_a_disk_that_is_full_before_the_limit() {
     let mut bench = Bench::of([1, 2]);
-    (bench.room.size_max, bench.room.disk) = (
-        100 * SIZE_MAX,
-        DiskSpace {
-            free: 18 * SIZE_MAX,
-            reserve: 8 * SIZE_MAX,
-        },
-    );
+    bench.room.size_max = 100 * SIZE_MAX;
+    bench.room.disk = DiskSpace {
+        free: 18 * SIZE_MAX,
+        reserve: 8 * SIZE_MAX,
+    };
     assert!(bench.fill(to_new_users(1, 1, 2000)).contains("disk"));
     follow_new_users(&mut bench, 1, "new-", 5000);
     let before = bench.file.state.bytes;

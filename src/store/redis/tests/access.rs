@@ -45,7 +45,8 @@ pub(super) async fn expect_refusal(store: &RedisStore, text: &str) {
 }
 
 async fn expect_service(url: &str) {
-    let (store, stream) = (store_at(url), stream(url));
+    let store = store_at(url);
+    let stream = stream(url);
     wait_until_up(&store).await;
     try_append(&store, keyed(&stream, "a", "k", 1))
         .await
@@ -130,11 +131,9 @@ async fn tls_works_with_a_private_authority_and_a_client_certificate() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (authority, ip, folder) = (
-        Authority::new("of Redis"),
-        network.next_ip(),
-        tempfile::tempdir().unwrap(),
-    );
+    let authority = Authority::new("of Redis");
+    let ip = network.next_ip();
+    let folder = tempfile::tempdir().unwrap();
     let [ca, chain, key] =
         ["ca", "chain", "key"].map(|name| folder.path().join(name).display().to_string());
     std::fs::write(&ca, authority.pem()).unwrap();
@@ -185,7 +184,8 @@ async fn a_url_of_the_wrong_kind_names_the_right_one() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (single, node) = (network.server("").await, network.server(CLUSTER_NODE).await);
+    let single = network.server("").await;
+    let node = network.server(CLUSTER_NODE).await;
     let sentinel = network.sentinel(&single, "").await;
     expect_refusal(&node.store(), "name it with redis+cluster://").await;
     expect_refusal(&sentinel.store(), "this is a Sentinel").await;
@@ -211,8 +211,10 @@ async fn a_replica_serves_nothing_and_its_promotion_begins_an_era() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (first, second) = (network.server("").await, network.server("").await);
-    let (store, stream) = (first.store(), stream("s"));
+    let first = network.server("").await;
+    let second = network.server("").await;
+    let store = first.store();
+    let stream = stream("s");
     wait_until_up(&store).await;
     let before = append(&store, &stream, "a").await[0];
     // The other server refuses to be copied, so the head keeps the run id of the first one.
@@ -237,7 +239,8 @@ async fn a_frozen_server_leaves_one_append_unknown_and_then_calls_fail_at_once()
         return;
     };
     let server = network.server("").await;
-    let (store, stream) = (server.store(), stream("s"));
+    let store = server.store();
+    let stream = stream("s");
     wait_until_up(&store).await;
     server.redis.process.signal(Signal::STOP).unwrap();
     wait_until("the server stands still", async || {

@@ -146,7 +146,9 @@ async fn batches_keep_their_order_and_come_once_while_a_slot_moves() {
     let masters = network.cluster().await;
     let store = store_at(&format!("redis+cluster://{}", masters[0].address()));
     wait_until_up(&store).await;
-    let (stream, moves, mut sent) = (stream(NAME), Cell::new(0), Vec::new());
+    let stream = stream(NAME);
+    let moves = Cell::new(0);
+    let mut sent = Vec::new();
     append(&store, &stream, "first").await;
     let sender = wait_until("all moves are done", async || {
         let words = format!("{0}a {0}b {0}c", sent.len());
@@ -164,7 +166,8 @@ async fn batches_keep_their_order_and_come_once_while_a_slot_moves() {
         }
     };
     tokio::join!(sender, mover);
-    let (mut stored, mut after) = (Vec::new(), 0);
+    let mut stored = Vec::new();
+    let mut after = 0;
     while let page = read(&store, &stream, ReadFrom::After(after)).await
         && let Some(last) = page.entries.last()
     {
@@ -180,8 +183,10 @@ async fn a_replica_takes_over_from_the_only_seed() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (mut masters, replica) = (network.cluster().await, network.server(CLUSTER_NODE).await);
-    let (master_id, replica_id) = (id(&masters[0]).await, id(&replica).await);
+    let mut masters = network.cluster().await;
+    let replica = network.server(CLUSTER_NODE).await;
+    let master_id = id(&masters[0]).await;
+    let replica_id = id(&replica).await;
     for master in &masters {
         replica
             .run(&format!("CLUSTER MEET {} {PORT}", master.ip))

@@ -51,10 +51,8 @@ async fn relay(mut client: TcpStream, mut target: watch::Receiver<(String, Open)
 impl Proxy {
     async fn to(server: &Server) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, mut tasks) = (
-            format!("redis://{}", listener.local_addr().unwrap()),
-            JoinSet::new(),
-        );
+        let url = format!("redis://{}", listener.local_addr().unwrap());
+        let mut tasks = JoinSet::new();
         let (target, targets) = watch::channel((server.address(), Open::Stay));
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
@@ -120,7 +118,8 @@ async fn an_idle_sender_reports_whatever_becomes_of_its_connection() {
         };
         let (former, next) = split(&mut network).await;
         let proxy = Proxy::to(&former).await;
-        let (sender, reader) = (proxy.store().await, up(next.store()).await);
+        let sender = proxy.store().await;
+        let reader = up(next.store()).await;
         let position = head(&reader).await;
         append(&sender, &stream("s"), "lost").await;
         proxy.switch(&next, open);
@@ -136,10 +135,12 @@ async fn the_first_read_on_a_moved_connection_shows_the_gap() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (former, next) = (network.server("").await, network.server("").await);
+    let former = network.server("").await;
+    let next = network.server("").await;
     next.run(&format!("REPLICAOF {} {PORT}", former.ip)).await;
     let proxy = Proxy::to(&former).await;
-    let (sender, reader) = (up(former.store()).await, proxy.store().await);
+    let sender = up(former.store()).await;
+    let reader = proxy.store().await;
     let position = append(&sender, &stream("s"), "kept").await[0].position;
     next.catch_up(&former).await;
     // With the scripts at hand, only the INFO behind a script can tell the servers apart.
@@ -168,10 +169,8 @@ async fn a_demotion_and_a_promotion_between_two_calls_show_as_a_gap() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (server, other) = (
-        network.server("").await,
-        network.server("requirepass hush").await,
-    );
+    let server = network.server("").await;
+    let other = network.server("requirepass hush").await;
     let store = up(server.store()).await;
     let position = head(&store).await;
     server.run(&format!("REPLICAOF {} {PORT}", other.ip)).await;
@@ -190,10 +189,8 @@ async fn a_replica_that_takes_writes_acknowledges_no_message() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (server, other) = (
-        network.server("replica-read-only no").await,
-        network.server("requirepass hush").await,
-    );
+    let server = network.server("replica-read-only no").await;
+    let other = network.server("requirepass hush").await;
     let store = up(server.store()).await;
     server.run(&format!("REPLICAOF {} {PORT}", other.ip)).await;
     let result = try_append(&store, message(&stream("s"), "lost")).await;
@@ -207,11 +204,9 @@ async fn a_process_that_leaves_makes_the_others_reconnect_and_they_cause_no_furt
     };
     let (former, next) = split(&mut network).await;
     let proxy = Proxy::to(&former).await;
-    let (first, sender, reader) = (
-        proxy.store().await,
-        proxy.store().await,
-        up(next.store()).await,
-    );
+    let first = proxy.store().await;
+    let sender = proxy.store().await;
+    let reader = up(next.store()).await;
     let position = head(&reader).await;
     proxy.switch(&next, Open::Stay);
     wait_for_gap(&reader, position).await;
@@ -262,7 +257,8 @@ async fn a_lost_connection_causes_no_gap_and_a_restart_only_one() {
         return;
     };
     let mut server = network.server("").await;
-    let (first, second) = (up(server.store()).await, up(server.store()).await);
+    let first = up(server.store()).await;
+    let second = up(server.store()).await;
     let position = append(&first, &stream("s"), "a").await[0].position;
     server.run("CLIENT KILL TYPE normal").await;
     wait_until_together(&first, &second).await;

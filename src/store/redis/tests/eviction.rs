@@ -93,13 +93,11 @@ async fn the_keys_of_a_busy_stream_outlast_their_records_and_their_messages() {
     };
     // The first eviction may come at any time, so the policy alone must be enough.
     let server = network.server("maxmemory-policy volatile-ttl").await;
-    let (store, stream) = (
-        server.store(),
-        Stream {
-            retention: Retention { count: 3, ..WIDE },
-            ..stream("s")
-        },
-    );
+    let store = server.store();
+    let stream = Stream {
+        retention: Retention { count: 3, ..WIDE },
+        ..stream("s")
+    };
     wait_until_up(&store).await;
     let links = append_keyed(&store, &stream, 0..500).await;
     let records: Vec<String> = server.ask("KEYS *:key:*").await;
@@ -192,7 +190,8 @@ async fn an_evicted_mark_brings_no_former_era_back_and_an_evicted_state_is_no_lo
     let Some((_network, server, store)) = start_evicting().await else {
         return;
     };
-    let (idle, busy) = (stream("idle"), stream("busy"));
+    let idle = stream("idle");
+    let busy = stream("busy");
     let head = read_all(&store, &idle).await.head;
     server.run(&format!("DEL {STATE}")).await;
     assert_eq!(read_all(&store, &idle).await.head, head);

@@ -43,8 +43,8 @@ async fn relay(
 ) -> Result<()> {
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let ((commands, mut to_client), (mut answers, mut to_server)) =
-        (client.split(), server.split());
+    let (commands, mut to_client) = client.split();
+    let (mut answers, mut to_server) = server.split();
     let mut commands = BufReader::new(commands);
     let forward = async {
         loop {
@@ -69,14 +69,10 @@ async fn store_behind_proxy(
     server: &Server,
     info: fn(&[Vec<u8>]) -> Vec<Vec<u8>>,
 ) -> (RedisStore, JoinSet<()>) {
-    let (listener, server) = (
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-        server.address(),
-    );
-    let (store, mut proxy) = (
-        store_at(&format!("redis://{}", listener.local_addr().unwrap())),
-        JoinSet::new(),
-    );
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = server.address();
+    let store = store_at(&format!("redis://{}", listener.local_addr().unwrap()));
+    let mut proxy = JoinSet::new();
     proxy.spawn(async move {
         let mut connections = JoinSet::new();
         while let Ok((client, _)) = listener.accept().await {

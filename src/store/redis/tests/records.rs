@@ -44,16 +44,14 @@ async fn golden_records_of_format_1_are_read_and_written() {
         .await;
     server.send::<()>(&[b"SET", KEY.as_bytes(), key]).await;
 
-    let (stream, link) = (
-        stream("s"),
-        Link {
-            position: Position {
-                offset: 1 << 52,
-                tag: 7,
-            },
-            previous_tag: 0xff00_0006,
+    let stream = stream("s");
+    let link = Link {
+        position: Position {
+            offset: 1 << 52,
+            tag: 7,
         },
-    );
+        previous_tag: 0xff00_0006,
+    };
     let page = read_all(&store, &stream).await;
     assert_eq!(
         page.entries,
@@ -70,7 +68,8 @@ async fn golden_records_of_format_1_are_read_and_written() {
     );
 
     let next = try_append(&store, message(&stream, "you")).await.unwrap();
-    let (offset, tag) = (b"\x43\x30\0\0\0\0\0\x02", next.position.tag.to_be_bytes());
+    let offset = b"\x43\x30\0\0\0\0\0\x02";
+    let tag = next.position.tag.to_be_bytes();
     let rest = b"\x42\x90\0\0\0\0\0\0\x40\0\0\0\0\0\0\0\0\0\0\x03";
     let written = [&offset[..], &tag, &page.head.tag.to_be_bytes(), rest].concat();
     assert_eq!(
@@ -94,10 +93,8 @@ async fn golden_records_of_format_2_are_read_and_written() {
     };
     // An entry begins with the SHA-1 of the name of its record: of the keys `k` and `p`.
     let rest = b"\x42\x90\0\0\0\0\0\0\x43\x30\0\0\0\0\0\0\0\0\0\x07\xff\0\0\x0600000000000000ff";
-    let (recent, paged) = (
-        [&b"\x4a\x5a\x7d\x3e\xe7\x90\x2d\xbe"[..], rest].concat(),
-        [&b"\x7b\x0b\xfb\x6c\x33\x17\xe0\x3e"[..], rest].concat(),
-    );
+    let recent = [&b"\x4a\x5a\x7d\x3e\xe7\x90\x2d\xbe"[..], rest].concat();
+    let paged = [&b"\x7b\x0b\xfb\x6c\x33\x17\xe0\x3e"[..], rest].concat();
     let index = [&b"\x02\x42\x90\0\0\0\0\0\0"[..], &recent].concat();
     let head = b"\x43\x30\0\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0\0an era of 24 characters.";
     server
@@ -106,16 +103,14 @@ async fn golden_records_of_format_2_are_read_and_written() {
     server
         .send::<()>(&[b"RPUSH", PAGES.as_bytes(), &[&rest[..8], &paged].concat()])
         .await;
-    let (stream, link) = (
-        stream("s"),
-        Link {
-            position: Position {
-                offset: 1 << 52,
-                tag: 7,
-            },
-            previous_tag: 0xff00_0006,
+    let stream = stream("s");
+    let link = Link {
+        position: Position {
+            offset: 1 << 52,
+            tag: 7,
         },
-    );
+        previous_tag: 0xff00_0006,
+    };
     for key in ["k", "p"] {
         assert_eq!(
             try_append(&store, keyed(&stream, "hi", key, 255)).await,
@@ -149,9 +144,8 @@ async fn all_keys_expire_and_a_read_writes_only_to_renew_them() {
     let Some((_network, server, store)) = start().await else {
         return;
     };
-    let (stream, life) = (stream("s"), async |key: &str| {
-        server.ask::<i64>(&format!("TTL {key}")).await
-    });
+    let stream = stream("s");
+    let life = async |key: &str| server.ask::<i64>(&format!("TTL {key}")).await;
     try_append(&store, keyed(&stream, "a", "k", 1))
         .await
         .unwrap();
@@ -188,7 +182,8 @@ async fn a_full_server_gives_a_new_stream_its_position() {
         return;
     };
     server.run("CONFIG SET maxmemory 1").await;
-    let (stream, keys) = (stream("s"), server.ask::<u64>("DBSIZE").await);
+    let stream = stream("s");
+    let keys = server.ask::<u64>("DBSIZE").await;
     assert!(matches!(
         try_append(&store, keyed(&stream, "a", "k", 1)).await,
         Err(StoreError::Full(_))

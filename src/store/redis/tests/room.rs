@@ -54,7 +54,9 @@ impl Rules {
     fn of(apps: &[u64]) -> Self {
         let rules = Self::default();
         rules.change(RuleChange::Store(StoreChoice::new(1, true)));
-        apps.iter().for_each(|app| rules.limit(*app, WIDE));
+        for app in apps {
+            rules.limit(*app, WIDE);
+        }
         rules
     }
 
@@ -66,7 +68,8 @@ impl Rules {
     }
 
     fn limit(&self, app: u64, retention: Retention) {
-        let (name, users) = (scope::scoped(&app.to_string(), "all"), vec!["*".into()]);
+        let name = scope::scoped(&app.to_string(), "all");
+        let users = vec!["*".into()];
         let rules = vec![Arc::new(MessageRule {
             name,
             topics: Vec::new(),
@@ -107,11 +110,12 @@ struct Site {
 impl Site {
     async fn start(is_cluster: bool) -> Option<Self> {
         let mut network = Network::reserve()?;
-        let (scheme, servers) =
-            match is_cluster && std::env::var_os("SWITCHBOARD_TEST_REDIS_CLUSTER").is_some() {
-                true => ("redis+cluster", network.cluster().await),
-                false => ("redis", vec![network.server("").await]),
-            };
+        let is_cluster = is_cluster && std::env::var_os("SWITCHBOARD_TEST_REDIS_CLUSTER").is_some();
+        let (scheme, servers) = if is_cluster {
+            ("redis+cluster", network.cluster().await)
+        } else {
+            ("redis", vec![network.server("").await])
+        };
         let site = Self {
             url: format!("{scheme}://ann:hush@{}", servers[0].address()),
             servers,
@@ -206,12 +210,15 @@ async fn all_keys_of_a_removed_app_leave_with_the_next_leader_and_no_others() {
     let Some(site) = Site::start(true).await else {
         return;
     };
-    let (own, other, unrecorded) = (Rules::of(&[1, 2]), Rules::of(&[3]), Rules::of(&[4]));
+    let own = Rules::of(&[1, 2]);
+    let other = Rules::of(&[3]);
+    let unrecorded = Rules::of(&[4]);
     let store = site.store(&own).await;
     for (rules, app) in [(&own, 1), (&own, 2), (&other, 3), (&unrecorded, 4)] {
         fill(&store, rules, app, 100).await;
     }
-    let (all, late) = (site.count(1, "*").await, own.inbox(1, "late"));
+    let all = site.count(1, "*").await;
+    let late = own.inbox(1, "late");
     site.sweeper(20, &other).walk().await.unwrap();
     site.sweeper(10, &own).walk().await.unwrap();
     own.remove(1);
@@ -251,7 +258,8 @@ async fn a_leader_with_old_rules_removes_nothing() {
     let Some(site) = Site::start(true).await else {
         return;
     };
-    let (former, current) = (Rules::of(&[1]), Rules::of(&[1, 2]));
+    let former = Rules::of(&[1]);
+    let current = Rules::of(&[1, 2]);
     former.limit(1, Retention { count: 1, ..WIDE });
     let mut deposed = site.sweeper(10, &former);
     let store = site.store(&current).await;
@@ -278,7 +286,9 @@ async fn a_restored_cluster_spares_the_apps_of_its_origin_while_that_runs() {
     let Some(site) = Site::start(false).await else {
         return;
     };
-    let (origin, restored, server) = (Rules::of(&[1, 2]), Rules::of(&[1, 2]), &site.servers[0]);
+    let origin = Rules::of(&[1, 2]);
+    let restored = Rules::of(&[1, 2]);
+    let server = &site.servers[0];
     let store = site.store(&origin).await;
     fill(&store, &origin, 1, 2).await;
     append(&store, &origin.inbox(2, "ann"), "a b").await;
@@ -324,11 +334,9 @@ async fn lowered_limits_reach_untouched_streams_and_move_no_head() {
         return;
     };
     let rules = Rules::of(&[1]);
-    let (store, inbox, mut sweeper) = (
-        site.store(&rules).await,
-        rules.inbox(1, "ann"),
-        site.sweeper(10, &rules),
-    );
+    let store = site.store(&rules).await;
+    let inbox = rules.inbox(1, "ann");
+    let mut sweeper = site.sweeper(10, &rules);
     fill(&store, &rules, 1, 300).await;
     let head = append(&store, &inbox, "a b c").await[2].position;
     for (limits, left) in [
@@ -362,11 +370,9 @@ async fn a_survey_finds_the_largest_streams_and_changes_nothing() {
         return;
     };
     let rules = Rules::of(&[1, 2]);
-    let (store, large, larger) = (
-        site.store(&rules).await,
-        rules.inbox(1, "{a%7D}*"),
-        rules.inbox(2, "b"),
-    );
+    let store = site.store(&rules).await;
+    let large = rules.inbox(1, "{a%7D}*");
+    let larger = rules.inbox(2, "b");
     fill(&store, &rules, 1, 300).await;
     store
         .append(vec![
@@ -403,7 +409,8 @@ async fn without_scan_the_errors_name_the_right_and_a_removal_waits_for_it() {
     };
     site.run("ACL SETUSER ann -scan").await;
     let rules = Rules::of(&[1]);
-    let (store, mut sweeper) = (site.store(&rules).await, site.sweeper(10, &rules));
+    let store = site.store(&rules).await;
+    let mut sweeper = site.sweeper(10, &rules);
     fill(&store, &rules, 1, 2).await;
     for refused in [survey(&store, "").await.map(drop), sweeper.walk().await] {
         assert!(
@@ -420,7 +427,8 @@ async fn without_scan_the_errors_name_the_right_and_a_removal_waits_for_it() {
 /// Stores messages of 50 kB in new inboxes of an app, 20 at once and at one process after the
 /// other, until all processes refuse. Returns their number and the last refusal.
 async fn exhaust(stores: &[RedisStore], rules: &Rules, app: u64) -> (usize, String) {
-    let (mut stored, mut refusals) = (0, Vec::new());
+    let mut stored = 0;
+    let mut refusals = Vec::new();
     for (round, store) in stores.iter().cycle().enumerate().take(400) {
         let batch = (0..20).map(|nth| message(&rules.inbox(app, round * 20 + nth), [0; 50_000]));
         let results = store.append(batch.collect()).await;
@@ -447,10 +455,8 @@ async fn each_app_leaves_room_for_the_next_and_gets_room_back_by_lower_limits() 
         return;
     };
     let rules = Rules::of(&[1, 2, 3]);
-    let (stores, mut sweeper) = (
-        [site.store(&rules).await, site.store(&rules).await],
-        site.sweeper(10, &rules),
-    );
+    let stores = [site.store(&rules).await, site.store(&rules).await];
+    let mut sweeper = site.sweeper(10, &rules);
     for (app, count_min) in [(1, 400), (2, 10)] {
         let (count, why) = exhaust(&stores, &rules, app).await;
         assert!(
@@ -461,7 +467,8 @@ async fn each_app_leaves_room_for_the_next_and_gets_room_back_by_lower_limits() 
     append(&stores[0], &rules.inbox(3, "ann"), "a").await;
 
     // A process that has stored nothing learns the sizes from the leader.
-    let (third, inbox) = (site.store(&rules).await, rules.inbox(1, "new"));
+    let third = site.store(&rules).await;
+    let inbox = rules.inbox(1, "new");
     sweeper.walk().await.unwrap();
     shares::fetch(third.client(), 0).await.unwrap();
     assert!(matches!(
@@ -497,7 +504,8 @@ async fn an_app_that_has_filled_its_share_is_named_until_it_has_room() {
         return;
     };
     let rules = Rules::of(&[1, 2]);
-    let (stores, mut sweeper) = ([site.store(&rules).await], site.sweeper(10, &rules));
+    let stores = [site.store(&rules).await];
+    let mut sweeper = site.sweeper(10, &rules);
     let full_apps = async |store: &RedisStore| store.usage().await.unwrap().unwrap().full_apps;
     append(&stores[0], &rules.inbox(2, "ann"), "a").await;
     assert_eq!(full_apps(&stores[0]).await, [""; 0]);
@@ -530,19 +538,18 @@ async fn a_single_app_gets_all_room_and_then_replaces_its_messages() {
         return;
     };
     let rules = Rules::of(&[1]);
-    let (stores, server) = ([site.store(&rules).await], &site.servers[0]);
+    let stores = [site.store(&rules).await];
+    let server = &site.servers[0];
     let (count, why) = exhaust(&stores, &rules, 1).await;
     assert!(
         count >= 125 && why.contains("reached its maxmemory"),
         "{count}, {why}"
     );
-    let (store, short) = (
-        &stores[0],
-        Stream {
-            retention: Retention { count: 1, ..WIDE },
-            ..rules.inbox(1, 0)
-        },
-    );
+    let store = &stores[0];
+    let short = Stream {
+        retention: Retention { count: 1, ..WIDE },
+        ..rules.inbox(1, 0)
+    };
     server
         .run(&format!(
             "CONFIG SET maxmemory {}",
@@ -583,11 +590,9 @@ async fn idle_streams_that_fill_the_server_give_way_to_messages() {
         return;
     };
     let rules = Rules::of(&[1]);
-    let (store, inbox, long) = (
-        site.store(&rules).await,
-        rules.inbox(1, "ann"),
-        "x".repeat(200),
-    );
+    let store = site.store(&rules).await;
+    let inbox = rules.inbox(1, "ann");
+    let long = "x".repeat(200);
     let head = append(&store, &inbox, "kept").await[0].position;
     for user in 0..4000 {
         read_all(&store, &rules.inbox(1, format!("{long}{user}"))).await;

@@ -20,12 +20,11 @@ async fn writes_to_a_deposed_master_show_as_a_gap_at_the_new_one() {
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (former, next) = (network.server("").await, network.server("").await);
+    let former = network.server("").await;
+    let next = network.server("").await;
     let sentinel = network.sentinel(&former, "").await;
-    let (late, early) = (
-        store_at(&format!("redis+sentinel://{}/main", sentinel.address())),
-        next.store(),
-    );
+    let late = store_at(&format!("redis+sentinel://{}/main", sentinel.address()));
+    let early = next.store();
     wait_until_up(&late).await;
     wait_until_up(&early).await;
     // A client leaves with a position of the new master, before a sender learns of that master.
@@ -50,10 +49,13 @@ async fn an_idle_process_reports_for_a_sender_that_died_at_the_deposed_master() 
     let Some(mut network) = Network::reserve() else {
         return;
     };
-    let (former, next) = (network.server("").await, network.server("").await);
+    let former = network.server("").await;
+    let next = network.server("").await;
     let sentinel = network.sentinel(&former, "").await;
     let idle = store_at(&format!("redis+sentinel://{}/main", sentinel.address()));
-    let (sender, reader, stream) = (former.store(), next.store(), stream("s"));
+    let sender = former.store();
+    let reader = next.store();
+    let stream = stream("s");
     for store in [&idle, &sender, &reader] {
         wait_until_up(store).await;
     }

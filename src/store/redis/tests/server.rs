@@ -46,7 +46,8 @@ impl Network {
 
     /// Starts a server with these lines of configuration.
     pub(super) async fn server(&mut self, lines: &str) -> Server {
-        let (ip, folder) = (self.next_ip(), TempDir::new().unwrap());
+        let ip = self.next_ip();
+        let folder = TempDir::new().unwrap();
         self.servers += 1;
         let redis = RedisServer::start(folder.path(), Some(&format!("{ip}:{PORT}")), lines)
             .await
