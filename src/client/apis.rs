@@ -142,7 +142,9 @@ mod tests {
     #[test]
     fn failures_of_one_turn_skip_one_api() {
         let apis = Failover::new(vec!["a", "b"]);
-        [0, 0, 1, 0].into_iter().for_each(|turn| apis.avoid(turn));
+        for turn in [0, 0, 1, 0] {
+            apis.avoid(turn);
+        }
         assert_eq!((apis.first(), *apis.at(apis.first())), (2, "a"));
     }
 }

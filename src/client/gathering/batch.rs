@@ -20,14 +20,17 @@ pub(super) fn item(item: &Item<'_>) -> Vec<u8> {
         Target::Connection(name) => (r#"{"connection":"#, name),
         Target::Topic(name) => (r#"{"topic":"#, name),
     };
-    let key = item
-        .idempotency_key
-        .map(|key| (r#","idempotency_key":"#, key));
+
     let mut json = Vec::new();
-    for (field, text) in [(field, name)].into_iter().chain(key) {
+    let mut add = |field: &str, text: &str| {
         json.extend_from_slice(field.as_bytes());
         serde_json::to_writer(&mut json, text).expect("a text has a JSON form");
+    };
+    add(field, name);
+    if let Some(key) = item.idempotency_key {
+        add(r#","idempotency_key":"#, key);
     }
+
     json.push(b',');
     json.extend_from_slice(
         item.body
@@ -112,12 +115,14 @@ fn single(result: Bytes, status: u16) -> Option<Response> {
             body: result,
         });
     }
+
     if matches!(
         status,
         StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
     ) {
         headers.insert(RETRY_AFTER, RETRY_AFTER_SECONDS);
     }
+
     // Callers see all fields of an error.
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&result).ok()?;
     fields.remove("status");

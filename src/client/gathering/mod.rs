@@ -156,13 +156,14 @@ async fn if_slower<T>(limit: Duration, work: impl Future<Output = T>, late: impl
     if let Ok(done) = Deadline::after(limit).limit(&mut work).await {
         return done;
     }
+
     late();
     work.await
 }
 
 /// Properties in which the pushes of a lane agree, so that none waits for a slower kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Kind {
+struct LaneKey {
     is_topic: bool,
     awaits_write: bool,
     may_be_stored: bool,
@@ -172,15 +173,20 @@ struct Kind {
 
 impl Item<'_> {
     /// Lane of the push; `None` if the push needs its own request.
-    fn kind(&self) -> Option<Kind> {
+    fn kind(&self) -> Option<LaneKey> {
         let (Target::User(name) | Target::Connection(name) | Target::Topic(name)) = self.target;
         let key = self.idempotency_key;
+
         // A path has no empty segment and a header no outer spaces, but an item could have both.
         let is_expressible = !name.is_empty() && key.is_none_or(|key| key.trim_ascii() == key);
         let is_small = name.len() + key.map_or(0, str::len) + self.body.len() <= ITEM_BYTES_MAX;
+        if !is_expressible || !is_small || self.waits.ack == Ack::Client {
+            return None;
+        }
+
         let is_topic = matches!(self.target, Target::Topic(_));
         let may_be_stored = self.waits.store.unwrap_or(is_topic);
-        (is_expressible && is_small && self.waits.ack != Ack::Client).then_some(Kind {
+        Some(LaneKey {
             is_topic,
             awaits_write: self.waits.ack != Ack::None,
             may_be_stored,
@@ -192,7 +198,7 @@ impl Item<'_> {
 /// Lanes of the pushes that have the same APIs, headers and query.
 #[derive(Default)]
 pub struct Gatherer {
-    lanes: Mutex<HashMap<Kind, Arc<Lane>>>,
+    lanes: Mutex<HashMap<LaneKey, Arc<Lane>>>,
 }
 
 impl fmt::Debug for Gatherer {
@@ -215,6 +221,7 @@ impl Gatherer {
         let Some(kind) = item.kind() else {
             return Route::Alone(Place::default());
         };
+
         let lane = Arc::clone(locked(&self.lanes).entry(kind).or_default());
         match lane.enter(&item, send) {
             Entry::Alone(place) => Route::Alone(place),
@@ -255,7 +262,7 @@ struct LaneState {
     pause: Option<Deadline>,
 }
 
-/// Entrance of a batch. The channel is closed when the batch has left.
+/// Batch that takes further pushes. The channel is closed when the batch has left.
 struct Batch {
     members: mpsc::Sender<Member>,
     bytes: usize,
@@ -282,6 +289,7 @@ impl Batch {
         let Some(request) = self.request.upgrade().filter(|_| bytes <= BATCH_BYTES_MAX) else {
             return Err(member);
         };
+
         self.members
             .try_send(member)
             .map_err(mpsc::error::TrySendError::into_inner)?;
@@ -301,13 +309,16 @@ impl Lane {
         if let Ok(permit) = Arc::clone(&self.places).try_acquire_owned() {
             return Entry::Alone(Place(Some(permit)));
         }
-        let (runtime, mut state) = (Handle::current().id(), locked(&self.state));
+
+        let runtime = Handle::current().id();
+        let mut state = locked(&self.state);
         let is_foreign = |batch: &Batch| batch.runtime != runtime && !batch.members.is_closed();
         if state.pause.is_some_and(|end| !end.has_passed())
             || state.latest.as_ref().is_some_and(is_foreign)
         {
             return Entry::Alone(Place::default());
         }
+
         let (caller, route) = oneshot::channel();
         let mut member = Member {
             json: batch::item(item),
@@ -319,9 +330,11 @@ impl Lane {
                 Err(refused) => member = refused,
             }
         }
-        let ((members, waiting), bytes) = (mpsc::channel(ITEMS_MAX), member.json.len());
+
+        let (members, waiting) = mpsc::channel(ITEMS_MAX);
+        let bytes = member.json.len();
         members.try_send(member).expect("a new channel has room");
-        let request = Arc::clone(self).depart(waiting, send).boxed().shared();
+        let request = Arc::clone(self).send_batch(waiting, send).boxed().shared();
         let weak = request.downgrade().expect("the request has not begun");
         state.latest = Some(Batch {
             members,
@@ -333,7 +346,7 @@ impl Lane {
     }
 
     /// Waits for a place, sends the members that have joined until then, and answers each.
-    async fn depart<F>(
+    async fn send_batch<F>(
         self: Arc<Self>,
         mut waiting: mpsc::Receiver<Member>,
         send: impl FnOnce(Bytes, ResultReader) -> F,
@@ -344,7 +357,9 @@ impl Lane {
         let permit = Deadline::after(HOLD)
             .limit(Arc::clone(&self.places).acquire_owned())
             .await;
-        let (place, mut members) = (Place(permit.ok().and_then(Result::ok)), Vec::new());
+        let place = Place(permit.ok().and_then(Result::ok));
+
+        let mut members = Vec::new();
         waiting.close();
         while waiting.recv_many(&mut members, ITEMS_MAX).await > 0 {}
         members.retain(|member| !member.caller.is_closed());

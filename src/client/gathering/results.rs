@@ -19,9 +19,15 @@ struct State {
     /// Callers by the index of their push, until they have a result.
     callers: Vec<Option<oneshot::Sender<Route>>>,
     /// Results that their callers have not got yet.
-    arrived: Vec<(oneshot::Sender<Route>, Route)>,
+    arrived: Vec<ArrivedResult>,
     /// Beginning of the next line.
     rest: BytesMut,
+}
+
+#[derive(Debug)]
+struct ArrivedResult {
+    caller: oneshot::Sender<Route>,
+    reply: Reply,
 }
 
 impl ResultReader {
@@ -85,15 +91,15 @@ impl State {
     fn settle(&mut self, index: usize, api: usize, result: Response) {
         if let Some(caller) = self.callers.get_mut(index).and_then(Option::take) {
             let answer = Ok(result);
-            self.arrived
-                .push((caller, Route::Gathered(Reply { api, answer })));
+            let reply = Reply { api, answer };
+            self.arrived.push(ArrivedResult { caller, reply });
         }
     }
 
     fn pass_on(&mut self) {
-        for (caller, route) in self.arrived.drain(..) {
+        for ArrivedResult { caller, reply } in self.arrived.drain(..) {
             // The caller may be gone.
-            drop(caller.send(route));
+            drop(caller.send(Route::Gathered(reply)));
         }
     }
 }

@@ -53,7 +53,10 @@ impl Rig {
                 ..
             },
         ) = (Arc::clone(&self.requests), self);
-        let (began, latency, status, text) = (*began, *latency, *status, *text);
+        let began = *began;
+        let latency = *latency;
+        let status = *status;
+        let text = *text;
         let send = move |body: Bytes, reader: ResultReader| async move {
             let mut items = serde_json::from_slice::<Value>(&body).unwrap()["independent"]
                 .as_array()
@@ -61,9 +64,9 @@ impl Rig {
                 .clone();
             locked(&requests).push((began.elapsed(), items.len()));
             Deadline::after(latency).passed().await;
-            items
-                .iter_mut()
-                .for_each(|item| item["status"] = json!(200));
+            for item in &mut items {
+                item["status"] = json!(200);
+            }
             let body: Bytes = text
                 .map_or_else(|| json!({ "results": items }).to_string(), str::to_owned)
                 .into();
@@ -189,7 +192,8 @@ async fn dropped_pushes_harm_no_others_and_are_withdrawn_before_the_batch_leaves
 
 #[tokio::test(start_paused = true)]
 async fn only_similar_pushes_share_a_batch_and_batches_have_limits() {
-    let (rig, ann) = (Rig::new(QUICK), to("ann"));
+    let rig = Rig::new(QUICK);
+    let ann = to("ann");
     let with = |ack, store| Item {
         waits: Waits { ack, store },
         ..ann
@@ -206,7 +210,8 @@ async fn only_similar_pushes_share_a_batch_and_batches_have_limits() {
     assert_eq!(rig.sizes(kinds.repeat(5)).await[..5], [3, 3, 3, 3, 1]);
 
     let body = |bytes: usize| json!({ "data": "x".repeat(bytes) }).to_string();
-    let (large, medium) = (body(ITEM_BYTES_MAX), body(BATCH_BYTES_MAX / 20));
+    let large = body(ITEM_BYTES_MAX);
+    let medium = body(BATCH_BYTES_MAX / 20);
     let padded = Item {
         idempotency_key: Some("key "),
         ..ann
@@ -346,7 +351,8 @@ fn a_push_joins_no_batch_of_another_runtime() {
             .build()
             .unwrap()
     };
-    let (idle, rig) = (runtime(), Rig::new(QUICK));
+    let idle = runtime();
+    let rig = Rig::new(QUICK);
     let mut pushes: Vec<_> = (0..=PLACES)
         .map(|_| Box::pin(rig.push(to("ann"))))
         .collect();

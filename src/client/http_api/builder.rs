@@ -8,7 +8,7 @@ use hyper_util::client::legacy::Client as Pool;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::endpoint::Endpoint;
@@ -16,7 +16,7 @@ use super::requests::Apis;
 use super::{Client, Error};
 
 /// Default of [`ClientBuilder::wait_at_most`]. A change of the leader takes a fraction of it.
-const WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest time for which a process keeps a push while the message store restarts.
 const STORE_WAIT: Duration = Duration::from_secs(15);
@@ -121,14 +121,21 @@ impl ClientBuilder {
                 "name at least one address of an API, such as http://host:port",
             ));
         }
-        let (within, store_wait) = self
-            .within
-            .map_or((WITHIN, STORE_WAIT), |within| (within, Duration::ZERO));
+
+        let within = self.within.unwrap_or(ANSWER_TIMEOUT);
+        let store_wait = if self.within.is_some() {
+            Duration::ZERO
+        } else {
+            STORE_WAIT
+        };
         if within.is_zero() {
             return Err(Error::argument("the maximum wait for an answer is zero"));
         }
+
         let is_encrypted = endpoints.iter().any(Endpoint::is_encrypted);
-        let tls = tls(&self.authorities, is_encrypted).map_err(Error::argument)?;
+        let tls = tls(&self.authorities, is_encrypted)
+            .map_err(|error| Error::argument(error.to_string()))?;
+
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -137,6 +144,7 @@ impl ClientBuilder {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(POOL_IDLE)
             .build(HttpsConnector::from((tcp, tls)));
+
         let apis = Arc::new(Apis::new(pool, endpoints));
         Ok(Client {
             apis,
@@ -148,29 +156,42 @@ impl ClientBuilder {
     }
 }
 
+/// Reason why there is no TLS configuration.
+#[derive(Debug, thiserror::Error)]
+enum TlsError {
+    #[error("an authority can't be used: {0}")]
+    Pem(#[from] pem::Error),
+    #[error("an authority can't be used: {0}")]
+    Certificate(#[source] rustls::Error),
+    #[error("the text with authorities has no certificate in PEM (BEGIN CERTIFICATE)")]
+    NoCertificate,
+    #[error(
+        "no authority is trusted here, so no certificate can be checked; install those of the \
+         system (ca-certificates), or name some"
+    )]
+    NoAuthority,
+    #[error(transparent)]
+    Versions(rustls::Error),
+}
+
 /// TLS configuration. Without an `https` address, the authorities of the system are not loaded.
-fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, String> {
+fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(named) {
-        let added = certificate
-            .map_err(|error| error.to_string())
-            .and_then(|certificate| roots.add(certificate).map_err(|error| error.to_string()));
-        added.map_err(|why| format!("an authority can't be used: {why}"))?;
+        roots.add(certificate?).map_err(TlsError::Certificate)?;
     }
     if roots.is_empty() && !named.is_empty() {
-        return Err(
-            "the text with authorities has no certificate in PEM (BEGIN CERTIFICATE)".to_owned(),
-        );
+        return Err(TlsError::NoCertificate);
     }
+
     if is_encrypted {
         // System stores contain some unreadable certificates, which are skipped.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
-            return Err("no authority is trusted here, so no certificate can be checked; install those of the system \
-                        (ca-certificates), or name some"
-                .to_owned());
+            return Err(TlsError::NoAuthority);
         }
     }
+
     #[expect(
         deprecated,
         reason = "the provider that is advised takes minutes to build"
@@ -179,7 +200,7 @@ fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, String> {
     let versions =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = versions
-        .map_err(|error| error.to_string())?
+        .map_err(TlsError::Versions)?
         .with_root_certificates(roots)
         .with_no_client_auth();
     Ok(Arc::new(config))

@@ -82,6 +82,7 @@ impl Call {
     fn request(&self, path: &str, wait: Duration, margin: Duration) -> Result<ApiRequest, Error> {
         let mut body = self.body.clone();
         body.wait_ms = Some(millis(wait));
+
         let timeout = Duration::from_millis(body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS));
         let within = wait.saturating_add(timeout).saturating_add(margin);
         Ok(ApiRequest {
@@ -151,6 +152,7 @@ impl Client {
                 return Err(Error::argument("a call is for a user or a connection").into());
             }
         };
+
         let CallResponse {
             reply,
             error,
@@ -171,16 +173,16 @@ impl Client {
     }
 
     async fn send_call(&self, path: &str, call: &Call) -> Result<CallResponse, Error> {
-        if call
-            .wait
-            .max(Duration::from_millis(call.body.timeout_ms.unwrap_or(0)))
-            > LONGEST
-        {
+        let timeout = Duration::from_millis(call.body.timeout_ms.unwrap_or(0));
+        if call.wait.max(timeout) > LONGEST {
             return Err(Error::argument(format!(
                 "each wait of a call is at most {LONGEST:?}"
             )));
         }
-        let (wait, mut failures, mut retry_after) = (Deadline::after(call.wait), Vec::new(), None);
+
+        let wait = Deadline::after(call.wait);
+        let mut failures = Vec::new();
+        let mut retry_after = None;
         for api in self.apis.turns() {
             let request = call.request(path, wait.left(), self.within + API_MARGIN)?;
             match self.apis.send_to(api, &request).await {
@@ -204,6 +206,7 @@ impl Client {
                 Err(settled) => return Err(settled),
             }
         }
+
         Err(Error::Unavailable {
             why: failures.join("; "),
             retry_after,

@@ -23,7 +23,7 @@ impl Client {
             path,
             body: json(how)?,
             is_repeatable: true,
-            ..self.blank()
+            ..self.base_request()
         })
         .await
     }
@@ -40,15 +40,13 @@ impl Client {
     ) -> Result<bool, Error> {
         let query = query(&[("code", Some(&code.to_string())), ("reason", reason)]);
         let path = format!("/v1/connections/{}{query}", encoded(id));
-        match self
-            .apis
-            .send(&ApiRequest {
-                method: Method::DELETE,
-                path,
-                ..self.blank()
-            })
-            .await
-        {
+        let call = ApiRequest {
+            method: Method::DELETE,
+            path,
+            ..self.base_request()
+        };
+
+        match self.apis.send(&call).await {
             Ok(_) => Ok(true),
             Err(error)
                 if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) =>
@@ -75,12 +73,13 @@ impl Client {
             Some(version) => header("if-match", &format!("\"{version}\""))?,
             None => HeaderMap::new(),
         };
+
         self.ask(&ApiRequest {
             method: Method::PUT,
             path,
             body: json(meta)?,
             headers,
-            ..self.blank()
+            ..self.base_request()
         })
         .await
     }

@@ -41,20 +41,26 @@ impl Endpoint {
             .trim()
             .split_once("://")
             .unwrap_or(("http", text.trim()));
-        let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim_end_matches('/'));
+        let scheme = scheme.to_ascii_lowercase();
+        let rest = rest.trim_end_matches('/');
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (proxy, host) = match authority.rsplit_once('@') {
             Some((proxy, host)) => (Some(proxy), host),
             None => (None, authority),
         };
+
         let url = format!("{scheme}://{host}{path}");
         let uri: Option<Uri> = url.parse().ok().filter(|_| !path.contains(['?', '#', '@']));
-        let is_usable = |uri: &Uri| uri.host().is_some_and(|host| !host.is_empty());
-        let uri = uri.filter(|uri| matches!(&*scheme, "http" | "https") && is_usable(uri)).ok_or_else(|| {
+        let is_http = matches!(&*scheme, "http" | "https");
+        let has_host = |uri: &Uri| uri.host().is_some_and(|host| !host.is_empty());
+        let Some(uri) = uri.filter(|uri| is_http && has_host(uri)) else {
             // A password that contains a slash is in the path.
             let shown = url.rsplit_once('@').map_or(&*url, |(_, host)| host);
-            format!("{shown:?} is no address of an API; it is written as http://host:port or https://host")
-        })?;
+            return Err(format!(
+                "{shown:?} is no address of an API; it is written as http://host:port or https://host"
+            ));
+        };
+
         Ok(Self {
             url,
             uri,
@@ -79,12 +85,8 @@ impl Endpoint {
     /// Host and port.
     pub(crate) fn host(&self) -> (&str, u16) {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        (
-            host,
-            self.uri
-                .port_u16()
-                .unwrap_or(if self.is_encrypted() { 443 } else { 80 }),
-        )
+        let default_port = if self.is_encrypted() { 443 } else { 80 };
+        (host, self.uri.port_u16().unwrap_or(default_port))
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
@@ -116,6 +118,7 @@ fn credentials(proxy: Option<&str>, key: Option<&str>) -> Result<HeaderMap, Stri
             secret(format!("Basic {}", STANDARD.encode(plain)))?,
         );
     }
+
     match key.map(str::trim).filter(|key| !key.is_empty()) {
         None => {}
         Some(key) if proxy.is_some() => {

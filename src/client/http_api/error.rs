@@ -89,12 +89,13 @@ impl Error {
         }
     }
 
-    /// Error of an answer without success. `changes` says whether the request can change something.
-    pub(super) fn of_answer(api: &str, answer: &Response, changes: bool) -> Self {
+    /// Error of an answer without success. `is_write` says whether the request can change state.
+    pub(super) fn of_answer(api: &str, answer: &Response, is_write: bool) -> Self {
         let ErrorBody { error, more } = match serde_json::from_slice(&answer.body) {
             Ok(body) => body,
             Err(_) => foreign(answer),
         };
+
         let seconds = answer
             .headers
             .get(RETRY_AFTER)
@@ -104,15 +105,16 @@ impl Error {
         let may_have_applied = match error.applied {
             Some(applied) => applied == Applied::Unknown,
             // The result of a push, or the answer behind a proxy, did not come in time.
-            None => changes && error.code == ErrorCode::Timeout,
+            None => is_write && error.code == ErrorCode::Timeout,
         };
+
         match more.get("as_of_revision").and_then(Value::as_u64) {
             Some(as_of_revision) if error.code == ErrorCode::Offline => {
                 Self::Offline { as_of_revision }
             }
             _ if may_have_applied => Self::Unknown { why: why() },
             // A conflict can be temporary, too, but its reason is of use.
-            _ if is_passing(error.code) => Self::Unavailable {
+            _ if is_transient(error.code) => Self::Unavailable {
                 why: why(),
                 retry_after,
             },
@@ -125,7 +127,7 @@ impl Error {
 }
 
 /// Whether the process can't answer now, whatever the request is.
-fn is_passing(code: ErrorCode) -> bool {
+fn is_transient(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::Unavailable | ErrorCode::Timeout | ErrorCode::RateLimited
@@ -148,16 +150,17 @@ fn detail(code: ErrorCode, message: String) -> ErrorDetail {
 fn foreign(answer: &Response) -> ErrorBody {
     let status = answer.status;
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let message = json["error"]["message"].as_str().map_or_else(
-        || {
+    let message = match json["error"]["message"].as_str() {
+        Some(message) => message.to_owned(),
+        None => {
             let excerpt: String = String::from_utf8_lossy(&answer.body)
                 .chars()
                 .take(EXCERPT_CHARS_MAX)
                 .collect();
             format!("status {status}, which is no answer of Switchboard: {excerpt:?}")
-        },
-        str::to_owned,
-    );
+        }
+    };
+
     let code = match status {
         StatusCode::UNAUTHORIZED => ErrorCode::Unauthorized,
         StatusCode::FORBIDDEN => ErrorCode::Forbidden,
@@ -169,6 +172,7 @@ fn foreign(answer: &Response) -> ErrorBody {
         _ => ErrorCode::BadRequest,
     };
     let temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+
     ErrorBody {
         error: ErrorDetail {
             temporary,
@@ -185,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    fn error(status: u16, body: &str, changes: bool) -> Error {
+    fn error(status: u16, body: &str, is_write: bool) -> Error {
         let headers = HeaderMap::from_iter([(RETRY_AFTER, "2".parse().unwrap())]);
         let body = Bytes::copy_from_slice(body.as_bytes());
         let answer = Response {
@@ -193,7 +197,7 @@ mod tests {
             headers,
             body,
         };
-        Error::of_answer("http://a", &answer, changes)
+        Error::of_answer("http://a", &answer, is_write)
     }
 
     #[test]

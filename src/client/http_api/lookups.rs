@@ -29,19 +29,14 @@ impl Client {
         users: &[U],
     ) -> Result<BTreeMap<String, UserBody>, Error> {
         let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
-        let fresh: Vec<_> = self
-            .freshness
-            .iter()
-            .map(|(name, value)| (*name, Some(value.as_str())))
-            .collect();
-        let path = format!("/v1/users:lookup{}", super::query(&fresh));
         let call = ApiRequest {
             method: hyper::Method::POST,
-            path,
+            path: self.with_freshness("/v1/users:lookup"),
             body: json(&UsersQuery { users })?,
             is_repeatable: true,
-            ..self.blank()
+            ..self.base_request()
         };
+
         match self.ask::<UsersBody>(&call).await {
             Ok(found) => Ok(found.users),
             // A look-up has no effect, although it is a POST.
@@ -112,6 +107,7 @@ impl ConnectionPages {
         let Some(cursor) = &self.cursor else {
             return Ok(None);
         };
+
         let ConnectionFilter {
             user,
             gateway,
@@ -129,6 +125,7 @@ impl ConnectionPages {
                 Some(&**cursor).filter(|cursor| !cursor.is_empty()),
             ),
         ];
+
         let page: ConnectionList = self.client.look_up("/v1/connections", &query).await?;
         self.cursor.clone_from(&page.next_cursor);
         Ok(Some(page))

@@ -52,7 +52,7 @@ impl Client {
             .ask(&ApiRequest {
                 method: Method::DELETE,
                 path,
-                ..self.blank()
+                ..self.base_request()
             })
             .await?;
         Ok(answer.deleted)
@@ -121,23 +121,19 @@ impl MessagePages {
         if !self.more {
             return Ok(None);
         }
-        let (last, limit) = (
-            self.last.map(|last| last.to_string()),
-            self.limit.to_string(),
-        );
+
+        let last = self.last.map(|last| last.to_string());
+        let limit = self.limit.to_string();
         let query = query(&[
             ("since", self.since.as_deref()),
             ("last", last.as_deref()),
             ("limit", Some(&limit)),
         ]);
-        let page: MessagePage = self
-            .client
-            .ask(&ApiRequest::get(
-                format!("{}{query}", self.path),
-                self.client.within,
-            ))
-            .await?;
-        (self.since, self.more) = (Some(page.position.clone()), page.more);
+        let call = ApiRequest::get(format!("{}{query}", self.path), self.client.within);
+
+        let page: MessagePage = self.client.ask(&call).await?;
+        self.since = Some(page.position.clone());
+        self.more = page.more;
         Ok(Some(page))
     }
 }

@@ -90,6 +90,7 @@ impl Client {
             .iter()
             .filter(|(name, _)| parameters.iter().all(|(other, _)| other != name));
         let freshness = kept.chain(parameters).cloned().collect();
+
         Self {
             freshness,
             gatherer: Arc::default(),
@@ -118,6 +119,7 @@ impl Client {
     ) -> Result<Value, Error> {
         let method = Method::from_bytes(method.to_ascii_uppercase().as_bytes());
         let method = method.map_err(|_| Error::argument("the method is no word of HTTP"))?;
+
         let body = if method == Method::GET {
             Bytes::new()
         } else {
@@ -129,8 +131,9 @@ impl Client {
             path: path.to_owned(),
             body,
             is_repeatable,
-            ..self.blank()
+            ..self.base_request()
         };
+
         let answer = self.apis.send(&call).await?;
         if answer.body.is_empty() {
             Ok(Value::Null)
@@ -148,11 +151,21 @@ impl Client {
         self.within
     }
 
-    fn blank(&self) -> ApiRequest {
+    fn base_request(&self) -> ApiRequest {
         ApiRequest {
             within: self.within,
             ..ApiRequest::default()
         }
+    }
+
+    /// Path with the query of this client.
+    fn with_freshness(&self, path: &str) -> String {
+        let fresh: Vec<_> = self
+            .freshness
+            .iter()
+            .map(|(name, value)| (*name, Some(value.as_str())))
+            .collect();
+        format!("{path}{}", query(&fresh))
     }
 
     /// Sends a request, and reads the JSON of its answer.
@@ -181,6 +194,7 @@ impl Client {
             .chain(fresh)
             .chain([("timeout_ms", Some(&*patience))])
             .collect();
+
         self.ask(&ApiRequest::get(
             format!("{path}{}", self::query(&pairs)),
             self.within,

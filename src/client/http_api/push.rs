@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
-use super::{ApiRequest, Client, Error, Response, encoded, header, json, query, read};
+use super::{ApiRequest, Client, Error, Response, encoded, header, json, read};
 use crate::gathering::{BATCH_ACCEPT, BATCH_PATH, Item, Route, Target, Waits};
 use crate::random;
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
@@ -43,6 +43,7 @@ impl To<'_> {
         if !matches!(self, Self::Connection(_)) {
             push.refuse_epoch()?;
         }
+
         Ok(match self {
             Self::User(user) => format!("/v1/users/{}/push", encoded(user)),
             Self::Connection(id) => format!("/v1/connections/{}/push", encoded(id)),
@@ -186,12 +187,11 @@ impl Push {
     }
 
     fn headers(&self) -> Result<HeaderMap, Error> {
+        let is_stored = self.body.store == Some(true);
+        let key = self.key.clone().or_else(|| is_stored.then(random::token));
+
         let mut headers = HeaderMap::new();
-        if let Some(key) = self
-            .key
-            .clone()
-            .or_else(|| (self.body.store == Some(true)).then(random::token))
-        {
+        if let Some(key) = key {
             headers.extend(header(IDEMPOTENCY_KEY, &key)?);
         }
         if let Some(epoch) = self.epoch {
@@ -206,6 +206,7 @@ impl Push {
         if self.epoch.is_some() || self.body.timeout_ms.is_some() || self.body.rate_per_s > 0 {
             return None;
         }
+
         match to {
             To::User(user) => Some(Target::User(user)),
             To::Connection(id) => Some(Target::Connection(id)),
@@ -216,9 +217,10 @@ impl Push {
 
     /// Check for routes that know no epoch, and so would reach the connections of any epoch.
     fn refuse_epoch(&self) -> Result<(), Error> {
-        self.epoch.map_or(Ok(()), |_| {
-            Err(Error::argument("epoch: only for messages to a connection"))
-        })
+        if self.epoch.is_some() {
+            return Err(Error::argument("epoch: only for messages to a connection"));
+        }
+        Ok(())
     }
 
     /// Body for a list of users.
@@ -235,12 +237,14 @@ impl Push {
             rate_per_s,
             store,
         } = self.body.clone();
+
         self.refuse_epoch()?;
         if rate_per_s > 0 {
             return Err(Error::argument(
                 "rate: only for messages to a topic or to everybody",
             ));
         }
+
         let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
         Ok(UsersPushBody {
             users,
@@ -318,19 +322,19 @@ struct StoredForUsers {
 
 /// Fields of an answer that [`PushAnswer`] has no place for.
 #[derive(Deserialize)]
-struct Marks {
+struct ExtraFields {
     #[serde(default)]
     stale: bool,
     position: Option<String>,
     offline: Option<bool>,
     #[serde(default)]
     reply_errors: u64,
-    results: Vec<ResultMarks>,
+    results: Vec<ExtraResultFields>,
 }
 
 /// Such fields of the result for one connection or user.
 #[derive(Deserialize)]
-struct ResultMarks {
+struct ExtraResultFields {
     #[serde(alias = "user")]
     connection: String,
     reply_error: Option<ReplyError>,
@@ -338,25 +342,22 @@ struct ResultMarks {
     reply_errors: u64,
 }
 
-impl Marks {
+impl ExtraFields {
     fn reply_errors(&self) -> ReplyErrors {
         let mut errors = ReplyErrors {
             count: self.reply_errors,
             ..ReplyErrors::default()
         };
-        for ResultMarks {
-            connection: name,
-            reply_error,
-            reply_errors,
-        } in &self.results
-        {
-            errors
-                .connections
-                .extend(reply_error.map(|error| (name.clone(), error)));
-            errors
-                .users
-                .extend((*reply_errors > 0).then(|| (name.clone(), *reply_errors)));
-            errors.count += reply_errors;
+
+        for result in &self.results {
+            let name = &result.connection;
+            if let Some(error) = result.reply_error {
+                errors.connections.insert(name.clone(), error);
+            }
+            if result.reply_errors > 0 {
+                errors.users.insert(name.clone(), result.reply_errors);
+            }
+            errors.count += result.reply_errors;
         }
         errors
     }
@@ -384,8 +385,7 @@ impl Client {
         to: To<'_>,
         push: &Push,
     ) -> Result<Checked<PushAnswer>, Error> {
-        let (call, response) = self.post_to(to, push).await?;
-        checked(&call, &response)
+        self.post_to(to, push).await?.checked()
     }
 
     /// Stores a message for a user or a topic, and pushes it. An offline user is no error here.
@@ -395,22 +395,21 @@ impl Client {
     /// for the others.
     pub async fn push_stored(&self, to: To<'_>, push: &Push) -> Result<Stored, Error> {
         let push = push.clone().store(true);
-        let (call, response) = self.post_to(to, &push).await?;
-        let marks: Marks = read(&call, &response)?;
-        let (
-            reply_errors,
-            Marks {
-                position, offline, ..
-            },
-        ) = (marks.reply_errors(), marks);
+        let exchange = self.post_to(to, &push).await?;
+
+        let extra: ExtraFields = exchange.read()?;
+        let reply_errors = extra.reply_errors();
         let why = || {
             String::from("the message was pushed but not stored: the API is of an earlier release")
         };
-        let position = position.ok_or_else(|| Error::Unknown { why: why() })?;
+        let position = extra
+            .position
+            .ok_or_else(|| Error::Unknown { why: why() })?;
+
         Ok(Stored {
             position,
-            offline,
-            answer: read(&call, &response)?,
+            offline: extra.offline,
+            answer: exchange.read()?,
             reply_errors,
         })
     }
@@ -425,8 +424,8 @@ impl Client {
         push: &Push,
     ) -> Result<Vec<StoredForUser>, Error> {
         let push = push.clone().store(true);
-        let (call, response) = self.post_to_users(users, &push).await?;
-        Ok(read::<StoredForUsers>(&call, &response)?.results)
+        let exchange = self.post_to_users(users, &push).await?;
+        Ok(exchange.read::<StoredForUsers>()?.results)
     }
 
     /// Pushes one message to up to 10,000 users. The answer has a result for each of them.
@@ -451,37 +450,32 @@ impl Client {
         users: &[U],
         push: &Push,
     ) -> Result<Checked<UsersPushAnswer>, Error> {
-        let (call, response) = self.post_to_users(users, push).await?;
-        checked(&call, &response)
+        self.post_to_users(users, push).await?.checked()
     }
 
     async fn post_to_users<U: AsRef<str>>(
         &self,
         users: &[U],
         push: &Push,
-    ) -> Result<(ApiRequest, Response), Error> {
+    ) -> Result<Exchange, Error> {
         let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
         let response = self.apis.send(&call).await?;
-        Ok((call, response))
+        Ok(Exchange { call, response })
     }
 
-    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<(ApiRequest, Response), Error> {
+    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<Exchange, Error> {
         let call = self.push_call(&to.path(push)?, push, &push.body)?;
         let response = match push.target_in_batch(to) {
             Some(target) => {
-                self.gather(
-                    &call,
-                    target,
-                    Waits {
-                        ack: push.body.ack,
-                        store: push.body.store,
-                    },
-                )
-                .await?
+                let waits = Waits {
+                    ack: push.body.ack,
+                    store: push.body.store,
+                };
+                self.gather(&call, target, waits).await?
             }
             None => self.apis.send(&call).await?,
         };
-        Ok((call, response))
+        Ok(Exchange { call, response })
     }
 
     /// Sends the request of a push. Its first attempt may be part of a batch.
@@ -494,16 +488,15 @@ impl Client {
         let key = call.headers.get(IDEMPOTENCY_KEY);
         let idempotency_key =
             key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
+
         // All pushes of a batch have the same time limits.
-        let (
-            apis,
-            &ApiRequest {
-                within,
-                last_chance,
-                is_repeatable,
-                ..
-            },
-        ) = (Arc::clone(&self.apis), call);
+        let ApiRequest {
+            within,
+            extra_wait,
+            is_repeatable,
+            ..
+        } = *call;
+        let apis = Arc::clone(&self.apis);
         let path = self.with_freshness(BATCH_PATH);
         let send = move |body, reader| async move {
             let batch = ApiRequest {
@@ -512,24 +505,19 @@ impl Client {
                 body,
                 headers: HeaderMap::from_iter([(ACCEPT, BATCH_ACCEPT)]),
                 within,
-                last_chance,
+                extra_wait,
                 is_repeatable,
             };
             apis.send_batch(&batch, &reader).await
         };
-        match self
-            .gatherer
-            .route(
-                Item {
-                    target,
-                    body: &call.body,
-                    idempotency_key,
-                    waits,
-                },
-                send,
-            )
-            .await
-        {
+
+        let item = Item {
+            target,
+            body: &call.body,
+            idempotency_key,
+            waits,
+        };
+        match self.gatherer.route(item, send).await {
             Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
             Route::Gathered(reply) => self.apis.resume(call, reply).await,
         }
@@ -546,12 +534,13 @@ impl Client {
             .body
             .store
             .unwrap_or_else(|| path.starts_with("/v1/topics/"));
+
         Ok(ApiRequest {
             method: Method::POST,
             path: self.with_freshness(path),
             body: json(body)?,
             within: self.within + Duration::from_millis(push.body.timeout_ms.unwrap_or(2000)),
-            last_chance: if may_be_stored {
+            extra_wait: if may_be_stored {
                 self.store_wait
             } else {
                 Duration::ZERO
@@ -560,28 +549,27 @@ impl Client {
             headers,
         })
     }
-
-    /// Path with the query of this client.
-    fn with_freshness(&self, path: &str) -> String {
-        let fresh: Vec<_> = self
-            .freshness
-            .iter()
-            .map(|(name, value)| (*name, Some(value.as_str())))
-            .collect();
-        format!("{path}{}", query(&fresh))
-    }
 }
 
-fn checked<A: DeserializeOwned>(
-    call: &ApiRequest,
-    response: &Response,
-) -> Result<Checked<A>, Error> {
-    let marks: Marks = read(call, response)?;
-    Ok(Checked {
-        answer: read(call, response)?,
-        is_stale: marks.stale,
-        reply_errors: marks.reply_errors(),
-    })
+/// Request of a push with its successful answer.
+struct Exchange {
+    call: ApiRequest,
+    response: Response,
+}
+
+impl Exchange {
+    fn read<A: DeserializeOwned>(&self) -> Result<A, Error> {
+        read(&self.call, &self.response)
+    }
+
+    fn checked<A: DeserializeOwned>(&self) -> Result<Checked<A>, Error> {
+        let extra: ExtraFields = self.read()?;
+        Ok(Checked {
+            answer: self.read()?,
+            is_stale: extra.stale,
+            reply_errors: extra.reply_errors(),
+        })
+    }
 }
 
 fn millis(duration: Duration) -> u64 {

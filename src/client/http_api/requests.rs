@@ -12,7 +12,7 @@ use hyper::{HeaderMap, Method, Request};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Deadline, DeadlineExceeded};
 
 use super::Error;
 use super::endpoint::Endpoint;
@@ -33,8 +33,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 const SENDER: &str = concat!("switchboard-client/", env!("CARGO_PKG_VERSION"));
 
-const LATE: &str = "the answer did not arrive in time";
-
 const NDJSON: &str = "application/x-ndjson";
 
 /// Request to any API of the cluster.
@@ -49,7 +47,7 @@ pub(crate) struct ApiRequest {
     /// Maximum wait for each API.
     pub(crate) within: Duration,
     /// Further wait for an API after which no other one is asked.
-    pub(crate) last_chance: Duration,
+    pub(crate) extra_wait: Duration,
     /// Whether a repetition has no further effect, so that a lost answer is no reason to stop.
     pub(crate) is_repeatable: bool,
 }
@@ -67,18 +65,49 @@ impl ApiRequest {
 
     /// Maximum wait for an attempt while this number of APIs is left.
     fn wait(&self, left: usize) -> Duration {
-        self.within
-            + if !self.is_repeatable || left == 1 {
-                self.last_chance
-            } else {
-                Duration::ZERO
-            }
+        let is_last = !self.is_repeatable || left == 1;
+        if is_last {
+            self.within + self.extra_wait
+        } else {
+            self.within
+        }
     }
 
     /// Whether the request can change something.
-    fn changes(&self) -> bool {
+    fn is_write(&self) -> bool {
         self.method != Method::GET
     }
+}
+
+/// First attempt of a request, which has failed as part of a batch.
+struct FirstAttempt {
+    turn: usize,
+    error: Error,
+}
+
+/// Failure at one API, after which the next one is asked.
+struct RetryableFailure {
+    why: String,
+    retry_after: Option<Duration>,
+    may_have_applied: bool,
+}
+
+/// Successful answer whose body is still unread.
+struct OpenAnswer<'a> {
+    endpoint: &'a Endpoint,
+    answer: hyper::Response<Incoming>,
+    deadline: Deadline,
+}
+
+/// Reason why the body of an answer is incomplete.
+#[derive(Debug, thiserror::Error)]
+enum BodyError {
+    #[error("the answer did not arrive in time")]
+    Late(#[from] DeadlineExceeded),
+    #[error("the answer is longer than {0} bytes")]
+    TooLong(usize),
+    #[error("the connection broke: {0}")]
+    Broken(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// APIs of one cluster, with a pool of connections.
@@ -134,13 +163,15 @@ impl Apis {
         api: usize,
         request: &ApiRequest,
     ) -> Result<Response, Error> {
-        let result = self.result(request, self.attempt(api, request, None).await);
-        result.inspect(|_| self.endpoints.prefer(api))
+        let response = self.result(request, self.attempt(api, request, None).await)?;
+        self.endpoints.prefer(api);
+        Ok(response)
     }
 
     async fn attempt(&self, api: usize, call: &ApiRequest, reader: Option<&ResultReader>) -> Reply {
         let within = call.wait(self.endpoints.all().len());
         let deadline = Deadline::after(within);
+
         let answer = match self.ask(self.endpoints.at(api), call, within).await {
             Ok(answer) => {
                 let read = if !answer.status().is_success() {
@@ -150,8 +181,8 @@ impl Apis {
                 } else {
                     read_all(answer, ANSWER_BYTES_MAX, deadline).await
                 };
-                read.map_err(|why| NoAnswer {
-                    why,
+                read.map_err(|error| NoAnswer {
+                    why: error.to_string(),
                     was_sent: true,
                 })
             }
@@ -162,10 +193,13 @@ impl Apis {
 
     /// Like [`Self::send`], for a request whose first attempt has this reply already.
     pub(super) async fn resume(&self, call: &ApiRequest, reply: Reply) -> Result<Response, Error> {
-        let api = reply.api;
+        let turn = reply.api;
         match self.result(call, reply) {
             Ok(answer) => Ok(answer),
-            Err(error) => self.send_after(call, Some((api, error))).await,
+            Err(error) => {
+                self.send_after(call, Some(FirstAttempt { turn, error }))
+                    .await
+            }
         }
     }
 
@@ -180,7 +214,7 @@ impl Apis {
             Ok(answer) => Err(Error::of_answer(
                 &endpoint.to_string(),
                 &answer,
-                request.changes(),
+                request.is_write(),
             )),
             Err(missing) => Err(unanswered(endpoint, request, &missing)),
         }
@@ -189,11 +223,15 @@ impl Apis {
     async fn send_after(
         &self,
         call: &ApiRequest,
-        failed: Option<(usize, Error)>,
+        failed: Option<FirstAttempt>,
     ) -> Result<Response, Error> {
-        let (endpoint, answer, deadline) = self.answered(call, failed).await?;
+        let OpenAnswer {
+            endpoint,
+            answer,
+            deadline,
+        } = self.open(call, failed).await?;
         let read = read_all(answer, ANSWER_BYTES_MAX, deadline).await;
-        read.map_err(|why| Error::without_answer(format!("{endpoint}: {why}"), call.changes()))
+        read.map_err(|why| Error::without_answer(format!("{endpoint}: {why}"), call.is_write()))
     }
 
     /// Opens a stream of lines.
@@ -201,7 +239,8 @@ impl Apis {
         let mut call = call.clone();
         call.headers
             .insert(ACCEPT, NDJSON.parse().expect("a media type is a header"));
-        let (_, answer, _) = self.answered(&call, None).await?;
+
+        let OpenAnswer { answer, .. } = self.open(&call, None).await?;
         Ok(Lines {
             body: answer.into_body(),
             buffer: BytesMut::new(),
@@ -210,54 +249,72 @@ impl Apis {
     }
 
     /// Sends the request to one API after another, until one answers with success, or with a
-    /// refusal that the others would repeat. `failed` is the endpoint and the error of a first
-    /// attempt that was made already.
-    async fn answered(
+    /// refusal that the others would repeat.
+    async fn open(
         &self,
         call: &ApiRequest,
-        mut failed: Option<(usize, Error)>,
-    ) -> Result<(&Endpoint, hyper::Response<Incoming>, Deadline), Error> {
+        mut failed: Option<FirstAttempt>,
+    ) -> Result<OpenAnswer<'_>, Error> {
         let first = failed
             .as_ref()
-            .map_or_else(|| self.endpoints.first(), |(turn, _)| *turn);
+            .map_or_else(|| self.endpoints.first(), |failed| failed.turn);
         let attempt = |turn, endpoint, left| {
-            let (failed, within) = (failed.take(), call.wait(left));
+            let failed = failed.take();
+            let within = call.wait(left);
             async move {
                 let deadline = Deadline::after(within);
                 let error = match failed {
-                    Some((_, error)) => error,
+                    Some(failed) => failed.error,
                     None => match self.ask(endpoint, call, within).await {
                         Ok(answer) if answer.status().is_success() => {
                             self.endpoints.prefer(turn);
-                            return ControlFlow::Break(Ok((endpoint, answer, deadline)));
+                            return ControlFlow::Break(Ok(OpenAnswer {
+                                endpoint,
+                                answer,
+                                deadline,
+                            }));
                         }
                         Ok(answer) => refusal(endpoint, call, answer, deadline).await,
                         Err(missing) => unanswered(endpoint, call, &missing),
                     },
                 };
+
                 match error {
                     Error::Unavailable { why, retry_after } => {
-                        ControlFlow::Continue((why, retry_after, false))
+                        ControlFlow::Continue(RetryableFailure {
+                            why,
+                            retry_after,
+                            may_have_applied: false,
+                        })
                     }
                     Error::Unknown { why } if call.is_repeatable => {
-                        ControlFlow::Continue((why, None, true))
+                        ControlFlow::Continue(RetryableFailure {
+                            why,
+                            retry_after: None,
+                            may_have_applied: true,
+                        })
                     }
                     settled => ControlFlow::Break(Err(settled)),
                 }
             }
         };
         let (result, failures) = self.endpoints.try_each(first, attempt).await;
-        let may_have_applied = failures.iter().any(|(.., is_lost)| *is_lost);
+
+        let may_have_applied = failures.iter().any(|failure| failure.may_have_applied);
         let settled = match result {
             // The lost request may have taken effect before this refusal.
             Some(Err(settled)) if may_have_applied => Some(settled.to_string()),
             Some(result) => return result,
             None => None,
         };
-        let retry_after = failures.iter().filter_map(|(_, pause, _)| *pause).max();
+
+        let retry_after = failures
+            .iter()
+            .filter_map(|failure| failure.retry_after)
+            .max();
         let why = failures
             .into_iter()
-            .map(|(why, ..)| why)
+            .map(|failure| failure.why)
             .chain(settled)
             .collect::<Vec<_>>()
             .join("; ");
@@ -280,6 +337,7 @@ impl Apis {
             why,
             was_sent: false,
         })?;
+
         let headers = request.headers_mut();
         headers.clone_from(&call.headers);
         headers.extend(endpoint.credentials().clone());
@@ -295,6 +353,7 @@ impl Apis {
                     .expect("a media type is a header"),
             );
         }
+
         match Deadline::after(within)
             .limit(self.pool.request(request))
             .await
@@ -317,7 +376,7 @@ fn unanswered(
     call: &ApiRequest,
     NoAnswer { why, was_sent }: &NoAnswer,
 ) -> Error {
-    Error::without_answer(format!("{endpoint}: {why}"), *was_sent && call.changes())
+    Error::without_answer(format!("{endpoint}: {why}"), *was_sent && call.is_write())
 }
 
 /// Error of an answer without success.
@@ -328,8 +387,8 @@ async fn refusal(
     deadline: Deadline,
 ) -> Error {
     match read_all(answer, ERROR_BYTES_MAX, deadline).await {
-        Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.changes()),
-        Err(why) => Error::without_answer(format!("{endpoint}: {why}"), call.changes()),
+        Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.is_write()),
+        Err(why) => Error::without_answer(format!("{endpoint}: {why}"), call.is_write()),
     }
 }
 
@@ -337,19 +396,18 @@ async fn read_all(
     answer: hyper::Response<Incoming>,
     limit: usize,
     deadline: Deadline,
-) -> Result<Response, String> {
+) -> Result<Response, BodyError> {
     let (head, body) = answer.into_parts();
     let collected = deadline.limit(Limited::new(body, limit).collect()).await;
-    match collected.map_err(|_| LATE)? {
+
+    match collected? {
         Ok(body) => Ok(Response {
             status: head.status,
             headers: head.headers,
             body: body.to_bytes(),
         }),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err(format!("the answer is longer than {limit} bytes"))
-        }
-        Err(error) => Err(format!("the connection broke: {error}")),
+        Err(error) if error.is::<LengthLimitError>() => Err(BodyError::TooLong(limit)),
+        Err(error) => Err(BodyError::Broken(error)),
     }
 }
 
@@ -358,10 +416,10 @@ async fn read_parts(
     answer: hyper::Response<Incoming>,
     deadline: Deadline,
     on_part: impl Fn(&[u8]),
-) -> Result<Response, String> {
+) -> Result<Response, BodyError> {
     let (head, mut body) = answer.into_parts();
-    while let Some(frame) = deadline.limit(body.frame()).await.map_err(|_| LATE)? {
-        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
+    while let Some(frame) = deadline.limit(body.frame()).await? {
+        let frame = frame.map_err(|error| BodyError::Broken(error.into()))?;
         if let Some(part) = frame.data_ref() {
             on_part(part);
         }
@@ -380,6 +438,7 @@ fn cause(error: &PoolError) -> String {
     while let Some(inner) = why.source() {
         why = inner;
     }
+
     if error.is_connect() {
         format!("can't connect: {why}")
     } else {
@@ -409,14 +468,18 @@ impl Lines {
                 self.buffer.advance(1);
                 return Some(line);
             }
+
             searched = self.buffer.len();
             if searched > LINE_BYTES_MAX {
                 return None;
             }
+
             let silence = *self
                 .silence
                 .get_or_insert_with(|| Deadline::after(SILENCE_MAX));
-            let frame = silence.limit(self.body.frame()).await.ok()??.ok()?;
+            let Ok(Some(Ok(frame))) = silence.limit(self.body.frame()).await else {
+                return None;
+            };
             self.silence = None;
             if let Ok(data) = frame.into_data() {
                 self.buffer.extend_from_slice(&data);

@@ -14,7 +14,8 @@ use crate::random;
 use switchboard_wire::http::ErrorCode;
 
 /// First and longest pause before a broken watch is opened again.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Item of a watch.
 #[derive(Debug, Clone)]
@@ -89,7 +90,7 @@ impl Client {
             mark: None,
             lines: None,
             was_open: false,
-            pause: PAUSE.0,
+            pause: PAUSE_MIN,
         }
     }
 }
@@ -158,6 +159,7 @@ impl Watch {
                 }
                 continue;
             };
+
             match lines.next().await {
                 Some(line) if line.is_empty() => {}
                 Some(line) => return self.read(&line),
@@ -182,7 +184,8 @@ impl Watch {
             Error::without_answer(format!("a line of the watch can't be read: {error}"), false)
         };
         let progress: Progress = serde_json::from_slice(line).map_err(unreadable)?;
-        self.pause = PAUSE.0;
+        self.pause = PAUSE_MIN;
+
         if progress.kind == "progress" {
             self.mark = Some(
                 progress
@@ -193,6 +196,7 @@ impl Watch {
                 revision: progress.revision,
             });
         }
+
         let change: Change = serde_json::from_slice(line).map_err(unreadable)?;
         let plain = || format!("{}.{}", change.revision, change.n);
         self.mark = Some(change.mark.clone().unwrap_or_else(plain));
@@ -217,9 +221,11 @@ impl Watch {
                 Err(error) => Err(error),
             },
         };
+
         match opened {
             Ok(lines) => {
-                (self.lines, self.was_open) = (Some(lines), true);
+                self.lines = Some(lines);
+                self.was_open = true;
                 Ok(None)
             }
             Err(Error::Refused { body, .. }) if body.error.code == ErrorCode::Compacted => {
@@ -247,12 +253,12 @@ impl Watch {
             .or(self.prefix.as_deref())
             .filter(|user| !user.is_empty())
             .unwrap_or("-");
-        let found = Client {
+        let uncached = Client {
             freshness: Vec::new(),
             ..self.client.clone()
-        }
-        .user(user)
-        .await?;
+        };
+
+        let found = uncached.user(user).await?;
         found.revision.ok_or_else(|| {
             Error::without_answer("a look-up came without its revision".to_owned(), false)
         })
@@ -277,7 +283,7 @@ impl Watch {
 
     async fn wait(&mut self) {
         let pause = random::jittered(self.pause);
-        self.pause = (self.pause * 2).min(PAUSE.1);
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
         sleep(pause).await;
     }
 }

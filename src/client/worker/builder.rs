@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::names::Names;
-use super::session::{self, Opener, Session};
+use super::session::{self, Session, SessionOpener};
 use super::{Worker, deliveries};
 use crate::http_api::{Client, Error};
 use crate::random::{jittered, token};
@@ -24,6 +24,15 @@ const LEASE: Duration = Duration::from_secs(3);
 
 /// Pause before the name of a worker is tried again that another process still has.
 const NAME_PAUSE: Duration = Duration::from_millis(200);
+
+/// Reason why a worker has no listener.
+#[derive(Debug, thiserror::Error)]
+enum ListenError {
+    #[error("the address of this machine is not known, so name one: {0}")]
+    OwnAddress(#[source] io::Error),
+    #[error("can't listen on {address}: {source}")]
+    Bind { address: String, source: io::Error },
+}
 
 /// Settings of a [`Worker`].
 #[derive(Debug, Clone)]
@@ -81,7 +90,9 @@ impl WorkerBuilder {
     /// If the address can't be used, the cluster can't be reached or refuses the worker, or another
     /// process keeps the name.
     pub async fn start(self) -> Result<Worker, Error> {
-        let (listener, address) = self.bind().await.map_err(Error::argument)?;
+        let bound = self.bind().await;
+        let (listener, address) = bound.map_err(|error| Error::argument(error.to_string()))?;
+
         let secret: Arc<str> = token().into();
         let url = self
             .reachable_at
@@ -99,14 +110,22 @@ impl WorkerBuilder {
             lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),
             attempt: 1,
         };
+
         let names = Names::new();
         let mut tasks = JoinSet::new();
         // Messages can arrive as soon as the session is open.
         tasks.spawn(deliveries::serve(listener, secret, Arc::clone(&names)));
-        let mut opener = Opener::new(self.client.clone(), body);
+
+        let mut opener = SessionOpener::new(self.client.clone(), body);
         let session = self.first_session(&mut opener, &names).await?;
         let (sender, current) = watch::channel(session.clone());
-        tasks.spawn(session::keep(opener, session, Arc::clone(&names), sender));
+        tasks.spawn(session::keep_open(
+            opener,
+            session,
+            Arc::clone(&names),
+            sender,
+        ));
+
         Ok(Worker {
             name: self.name,
             client: self.client,
@@ -117,7 +136,11 @@ impl WorkerBuilder {
     }
 
     /// Opens the first session. A process that was killed keeps its name for one lease.
-    async fn first_session(&self, opener: &mut Opener, names: &Names) -> Result<Session, Error> {
+    async fn first_session(
+        &self,
+        opener: &mut SessionOpener,
+        names: &Names,
+    ) -> Result<Session, Error> {
         let deadline = Deadline::after(self.lease * 2);
         loop {
             match opener.open(names).await {
@@ -132,18 +155,21 @@ impl WorkerBuilder {
     }
 
     /// Binds the listener. Returns it with its address for the cluster.
-    async fn bind(&self) -> Result<(TcpListener, SocketAddr), String> {
-        let own = |error: io::Error| {
-            format!("the address of this machine is not known, so name one: {error}")
-        };
+    async fn bind(&self) -> Result<(TcpListener, SocketAddr), ListenError> {
+        let own = ListenError::OwnAddress;
         let listen = match &self.listen {
             Some(address) => address.trim().to_owned(),
             None => SocketAddr::new(own_address(&self.client).await.map_err(own)?, 0).to_string(),
         };
-        let refused = |error: io::Error| format!("can't listen on {listen}: {error}");
+
+        let refused = |source| ListenError::Bind {
+            address: listen.clone(),
+            source,
+        };
         let listener = TcpListener::bind(&listen).await.map_err(refused)?;
         // The longest accept queue of the system in place of tokio's 128. Some systems keep that.
         let _ = SockRef::from(&listener).listen(i32::MAX);
+
         let mut address = listener.local_addr().map_err(refused)?;
         if address.ip().is_unspecified() && self.reachable_at.is_none() {
             address.set_ip(own_address(&self.client).await.map_err(own)?);
@@ -156,6 +182,7 @@ impl WorkerBuilder {
 async fn own_address(client: &Client) -> io::Result<IpAddr> {
     let api = lookup_host(client.apis().latest().host()).await?.next();
     let api = api.ok_or_else(|| io::Error::other("the name of the API has no address"))?;
+
     let any: IpAddr = if api.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {

@@ -10,6 +10,7 @@ pub(super) fn now() -> Duration {
     const CLOCK: ClockId = ClockId::Boottime;
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     const CLOCK: ClockId = ClockId::Monotonic;
+
     let now = clock_gettime(CLOCK);
     Duration::new(
         now.tv_sec.unsigned_abs(),

@@ -82,6 +82,7 @@ async fn connection(stream: TcpStream, secret: Arc<str>, names: Arc<Names>) {
     server
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT);
+
     // A broken connection concerns its sender, who repeats the request or reports the loss.
     let _ = server.serve_connection(TokioIo::new(stream), answer).await;
 }
@@ -92,17 +93,19 @@ async fn answer(
     names: &Names,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let is_of_cluster = request.uri().path().rsplit('/').next() == Some(secret);
-    let (status, body) = match is_of_cluster {
-        true => match Deadline::after(REQUEST_TIMEOUT)
-            .limit(Limited::new(request, BODY_BYTES_MAX).collect())
-            .await
-        {
-            Ok(Ok(body)) => handle(&body.to_bytes(), names).await,
-            Ok(Err(_)) => (StatusCode::PAYLOAD_TOO_LARGE, Bytes::new()),
-            Err(_) => (StatusCode::REQUEST_TIMEOUT, Bytes::new()),
-        },
-        false => (StatusCode::NOT_FOUND, Bytes::new()),
-    };
+    if !is_of_cluster {
+        return Ok(response(StatusCode::NOT_FOUND, Bytes::new()));
+    }
+
+    let body = Limited::new(request, BODY_BYTES_MAX).collect();
+    Ok(match Deadline::after(REQUEST_TIMEOUT).limit(body).await {
+        Ok(Ok(body)) => handle(&body.to_bytes(), names).await,
+        Ok(Err(_)) => response(StatusCode::PAYLOAD_TOO_LARGE, Bytes::new()),
+        Err(_) => response(StatusCode::REQUEST_TIMEOUT, Bytes::new()),
+    })
+}
+
+fn response(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
     response.headers_mut().insert(
@@ -111,36 +114,36 @@ async fn answer(
             .parse()
             .expect("a media type is a header"),
     );
-    Ok(response)
+    response
 }
 
-async fn handle(body: &[u8], names: &Names) -> (StatusCode, Bytes) {
+async fn handle(body: &[u8], names: &Names) -> Response<Full<Bytes>> {
     let kind = serde_json::from_slice::<RequestKind>(body).map(|request| request.kind);
     if matches!(kind.as_ref().map(Option::as_deref), Ok(Some("release"))) {
         let Ok(ReleaseBody { request, .. }) = serde_json::from_slice(body) else {
-            return (StatusCode::BAD_REQUEST, Bytes::new());
+            return response(StatusCode::BAD_REQUEST, Bytes::new());
         };
-        names.release(
-            &request.connection,
-            &Loss::Released {
-                code: request.code,
-                reason: request.reason,
-            },
-        );
-        return (StatusCode::OK, Bytes::from_static(b"{}"));
+        let loss = Loss::Released {
+            code: request.code,
+            reason: request.reason,
+        };
+        names.release(&request.connection, &loss);
+        return response(StatusCode::OK, Bytes::from_static(b"{}"));
     }
+
     let Ok(message) = serde_json::from_slice::<DeliverBody>(body) else {
-        return (StatusCode::BAD_REQUEST, Bytes::new());
+        return response(StatusCode::BAD_REQUEST, Bytes::new());
     };
     let message = Arc::new(message);
     let json = if message.connections.is_empty() {
         // A worker subscribes to no topic.
         let is_for_all = message.all && message.topic.is_none();
-        serde_json::to_vec(&if is_for_all {
+        let counts = if is_for_all {
             names.deliver_to_all(&message)
         } else {
             Default::default()
-        })
+        };
+        serde_json::to_vec(&counts)
     } else {
         let results = message
             .connections
@@ -150,10 +153,9 @@ async fn handle(body: &[u8], names: &Names) -> (StatusCode, Bytes) {
             results: join_all(results).await,
         })
     };
-    (
-        StatusCode::OK,
-        json.expect("a result has a JSON form").into(),
-    )
+
+    let json = json.expect("a result has a JSON form");
+    response(StatusCode::OK, json.into())
 }
 
 /// Delivers a message to one name, and waits until the program has handled it.

@@ -120,9 +120,12 @@ impl Message {
         } else {
             TargetStatus::Timeout.into()
         };
-        self.delivery
-            .outcome
-            .send_if_modified(|slot| slot.is_none() && slot.replace(outcome).is_none());
+
+        self.delivery.outcome.send_if_modified(|slot| {
+            let is_first = slot.is_none();
+            slot.get_or_insert(outcome);
+            is_first
+        });
     }
 }
 

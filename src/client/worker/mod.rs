@@ -31,7 +31,8 @@ use operation::{Registration, RegistrationResult};
 use session::Session;
 
 /// First and longest pause before a name is claimed again that is free soon.
-const CLAIM_PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+const CLAIM_PAUSE_MIN: Duration = Duration::from_millis(20);
+const CLAIM_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Process that owns names. At most one worker in the cluster owns a name, unless the name is
 /// [`shared`](Claim::shared).
@@ -88,34 +89,33 @@ impl Worker {
         let claim = claim.into();
         let claimed_at = clock::now();
         let deadline = Deadline::after(self.client.within());
+
         loop {
             if self.names.is_stopped() {
                 return Err(ClaimError::Stopped);
             }
+
             let (answer, registered) = oneshot::channel();
             self.names.claim(Registration {
                 claim: claim.clone(),
                 claimed_at,
                 answer,
-                place: None,
+                mailbox: None,
             })?;
+
             match deadline.limit(registered).await {
-                Ok(Ok(RegistrationResult {
-                    revision,
-                    name: Ok(name),
-                })) if name.granted() == 0 => {
-                    return self.grant(name, revision).await;
-                }
-                Ok(Ok(RegistrationResult { name: Ok(name), .. })) => return Ok(name),
-                Ok(Ok(RegistrationResult {
-                    revision,
-                    name: Err(error),
-                })) => {
-                    return Err(ClaimError::new(&claim, error, revision));
+                Ok(Ok(RegistrationResult { revision, name })) => {
+                    let name = name.map_err(|error| ClaimError::new(&claim, error, revision))?;
+                    if name.granted() == 0 {
+                        return self.wait_for_grant(name, revision).await;
+                    }
+                    return Ok(name);
                 }
                 // The session ended before the answer. The next one claims the name again.
                 Ok(Err(_)) => {}
-                Err(_) => return Err(Error::without_answer(self.names.why_silent(), false).into()),
+                Err(_) => {
+                    return Err(Error::without_answer(self.names.no_answer_reason(), false).into());
+                }
             }
         }
     }
@@ -127,17 +127,17 @@ impl Worker {
     /// See [`ClaimError`]. A cluster that does not answer for a while is no error here.
     pub async fn claim_when_free(&self, claim: impl Into<Claim>) -> Result<OwnedName, ClaimError> {
         let claim = claim.into();
-        let mut pause = CLAIM_PAUSE.0;
+        let mut pause = CLAIM_PAUSE_MIN;
         loop {
             match self.claim(claim.clone()).await {
                 Err(ClaimError::Taken { owner, revision }) if owner.live => {
-                    self.closed(&claim.name, &owner.connection, revision)
+                    self.wait_for_close(&claim.name, &owner.connection, revision)
                         .await?;
-                    pause = CLAIM_PAUSE.0;
+                    pause = CLAIM_PAUSE_MIN;
                 }
                 Err(ClaimError::Taken { .. } | ClaimError::Failed(Error::Unavailable { .. })) => {
                     sleep(jittered(pause)).await;
-                    pause = (pause * 2).min(CLAIM_PAUSE.1);
+                    pause = (pause * 2).min(CLAIM_PAUSE_MAX);
                 }
                 claimed => return claimed,
             }
@@ -156,6 +156,7 @@ impl Worker {
             .limit(self.names.given_up())
             .await
             .is_ok();
+
         self.names.end(&Loss::Stopped);
         // Otherwise the worker would begin another session.
         self.tasks.shutdown().await;
@@ -163,22 +164,31 @@ impl Worker {
     }
 
     /// Waits until the directory grants a name that its former owner has to release first.
-    async fn grant(&self, name: OwnedName, revision: u64) -> Result<OwnedName, ClaimError> {
+    async fn wait_for_grant(
+        &self,
+        name: OwnedName,
+        revision: u64,
+    ) -> Result<OwnedName, ClaimError> {
         let mut watch = self
             .client
             .watch()
             .user(name.name())
             .only([ChangeKind::ConnectionOpened])
             .after(revision);
+
         loop {
             let item = tokio::select! {
                 loss = name.lost() => return Err(match loss {
                     Loss::Stopped => ClaimError::Stopped,
                     Loss::Released { .. } => ClaimError::Superseded,
-                    _ => Error::without_answer("the lease ended before the name was free".to_owned(), false).into(),
+                    _ => {
+                        let why = "the lease ended before the name was free".to_owned();
+                        Error::without_answer(why, false).into()
+                    }
                 }),
                 item = watch.next() => item?,
             };
+
             let granted = match item {
                 WatchItem::Change(change)
                     if change.connection.as_deref() == Some(name.connection()) =>
@@ -199,13 +209,19 @@ impl Worker {
     }
 
     /// Waits until a connection has ended that had the name at this revision.
-    async fn closed(&self, name: &str, connection: &str, revision: u64) -> Result<(), Error> {
+    async fn wait_for_close(
+        &self,
+        name: &str,
+        connection: &str,
+        revision: u64,
+    ) -> Result<(), Error> {
         let mut watch = self
             .client
             .watch()
             .user(name)
             .only([ChangeKind::ConnectionClosed])
             .after(revision);
+
         loop {
             match watch.next().await {
                 Ok(WatchItem::Change(change))

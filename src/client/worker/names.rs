@@ -1,7 +1,7 @@
-//! Names of a worker: their places, the lease that they share, and their changes that wait to be
+//! Names of a worker: their mailboxes, the lease that they share, and their changes that wait to be
 //! sent.
 //!
-//! A name is served while it has a place and the lease lasts. The place is removed before the
+//! A name is served while it has a mailbox and the lease lasts. The mailbox is removed before the
 //! directory learns that the name is free.
 
 use std::collections::{HashMap, VecDeque};
@@ -34,7 +34,7 @@ pub(super) struct Names {
     state: Mutex<State>,
     /// Wakes the sender of batches.
     queued: Notify,
-    /// Number of places.
+    /// Number of mailboxes.
     held: watch::Sender<usize>,
 }
 
@@ -44,8 +44,8 @@ struct State {
     epoch: u64,
     /// Time at which the names of this session are no longer served.
     serve_until: Duration,
-    /// Places by connection.
-    places: HashMap<Arc<str>, Place>,
+    /// Mailboxes by connection.
+    mailboxes: HashMap<Arc<str>, Mailbox>,
     queue: VecDeque<Operation>,
     /// Serial of the latest registration in this session.
     serial: u64,
@@ -56,9 +56,9 @@ struct State {
     repeated: RepeatedMessages,
 }
 
-/// Place of a name.
+/// Mailbox of a name.
 #[derive(Debug)]
-struct Place {
+struct Mailbox {
     name: Arc<str>,
     serial: u64,
     device: Option<String>,
@@ -67,12 +67,15 @@ struct Place {
     lost_at: Option<Duration>,
 }
 
-impl Place {
+impl Mailbox {
     /// Tells the program that the name is lost. The first reason counts.
     fn lose(&mut self, loss: &Loss) {
         self.lost_at.get_or_insert_with(clock::now);
-        self.loss
-            .send_if_modified(|slot| slot.is_none() && slot.replace(loss.clone()).is_none());
+        self.loss.send_if_modified(|slot| {
+            let is_first = slot.is_none();
+            slot.get_or_insert_with(|| loss.clone());
+            is_first
+        });
     }
 }
 
@@ -97,8 +100,11 @@ impl Names {
         state
             .queue
             .retain(|operation| matches!(operation, Operation::Register(_)));
-        (state.epoch, state.serve_until, state.serial, state.problem) =
-            (epoch, serve_until, 0, None);
+
+        state.epoch = epoch;
+        state.serve_until = serve_until;
+        state.serial = 0;
+        state.problem = None;
         self.queued.notify_one();
     }
 
@@ -106,10 +112,10 @@ impl Names {
     pub(super) fn end(&self, loss: &Loss) {
         let mut state = self.state();
         state.serve_until = Duration::ZERO;
-        for place in state.places.values_mut() {
-            place.lose(loss);
+        for mailbox in state.mailboxes.values_mut() {
+            mailbox.lose(loss);
         }
-        state.places.clear();
+        state.mailboxes.clear();
         self.held.send_replace(0);
     }
 
@@ -124,12 +130,12 @@ impl Names {
         if state.is_draining == is_draining {
             return;
         }
+
         state.is_draining = is_draining;
         if is_draining {
-            state
-                .places
-                .values_mut()
-                .for_each(|place| place.lose(&Loss::Drained));
+            for mailbox in state.mailboxes.values_mut() {
+                mailbox.lose(&Loss::Drained);
+            }
         }
         self.queued.notify_one();
     }
@@ -138,10 +144,10 @@ impl Names {
     pub(super) fn stop(&self) {
         let mut state = self.state();
         state.is_stopped = true;
-        state
-            .places
-            .values_mut()
-            .for_each(|place| place.lose(&Loss::Stopped));
+        for mailbox in state.mailboxes.values_mut() {
+            mailbox.lose(&Loss::Stopped);
+        }
+
         state
             .queue
             .retain(|operation| !matches!(operation, Operation::Register(_)));
@@ -158,7 +164,7 @@ impl Names {
     }
 
     /// Reason why a claim gets no answer.
-    pub(super) fn why_silent(&self) -> String {
+    pub(super) fn no_answer_reason(&self) -> String {
         let state = self.state();
         if state.is_draining {
             return "the worker is drained, and claims no names".to_owned();
@@ -172,16 +178,16 @@ impl Names {
     /// Whether the name of this connection may be served now.
     pub(super) fn serves(&self, connection: &str) -> bool {
         let state = self.state();
-        clock::now() < state.serve_until && state.places.contains_key(connection)
+        clock::now() < state.serve_until && state.mailboxes.contains_key(connection)
     }
 
     /// Names that this worker owns or waits for.
     pub(super) fn list(&self) -> Vec<String> {
         let mut names: Vec<_> = self
             .state()
-            .places
+            .mailboxes
             .values()
-            .map(|place| place.name.to_string())
+            .map(|mailbox| mailbox.name.to_string())
             .collect();
         names.sort_unstable();
         names
@@ -189,32 +195,36 @@ impl Names {
 
     /// Asks the program to give a name up.
     pub(super) fn release(&self, connection: &str, loss: &Loss) {
-        if let Some(place) = self.state().places.get_mut(connection) {
-            place.lose(loss);
+        if let Some(mailbox) = self.state().mailboxes.get_mut(connection) {
+            mailbox.lose(loss);
         }
     }
 
     /// Gives up all names that the program has held for longer than `grace` after their loss.
     pub(super) fn give_up_overdue(&self, grace: Duration) {
         let now = clock::now();
-        let is_overdue = |place: &Place| {
-            place
+        let is_overdue = |mailbox: &Mailbox| {
+            mailbox
                 .lost_at
                 .is_some_and(|at| now.saturating_sub(at) > grace)
         };
         let overdue: Vec<Arc<str>> = {
             let state = self.state();
-            let overdue = state.places.iter().filter(|(_, place)| is_overdue(place));
+            let overdue = state
+                .mailboxes
+                .iter()
+                .filter(|(_, mailbox)| is_overdue(mailbox));
             overdue
                 .map(|(connection, _)| Arc::clone(connection))
                 .collect()
         };
-        overdue
-            .iter()
-            .for_each(|connection| self.give_up(connection));
+
+        for connection in &overdue {
+            self.give_up(connection);
+        }
     }
 
-    /// Removes the place of a name, and then unregisters it.
+    /// Removes the mailbox of a name, and then unregisters it.
     pub(super) fn give_up(&self, connection: &str) {
         if let Some(serial) = self.forget(connection) {
             self.state()
@@ -224,12 +234,12 @@ impl Names {
         }
     }
 
-    /// Removes the place of a name that is not registered. Returns its serial.
+    /// Removes the mailbox of a name that is not registered. Returns its serial.
     pub(super) fn forget(&self, connection: &str) -> Option<u64> {
         let mut state = self.state();
-        let place = state.places.remove(connection)?;
-        self.held.send_replace(state.places.len());
-        Some(place.serial)
+        let mailbox = state.mailboxes.remove(connection)?;
+        self.held.send_replace(state.mailboxes.len());
+        Some(mailbox.serial)
     }
 
     /// Queues the claim of a name.
@@ -241,6 +251,7 @@ impl Names {
                 false,
             ));
         }
+
         state.queue.push_back(Operation::Register(registration));
         self.queued.notify_one();
         Ok(())
@@ -250,18 +261,19 @@ impl Names {
         self.state().is_stopped
     }
 
-    /// Queues a change of a name that has a place.
+    /// Queues a change of a name that has a mailbox.
     pub(super) fn enqueue(&self, connection: &str, operation: Operation) -> Result<(), Error> {
         let mut state = self.state();
-        if !state.places.contains_key(connection) {
+        if !state.mailboxes.contains_key(connection) {
             return Err(Error::argument("the name is lost"));
         }
+
         state.queue.push_back(operation);
         self.queued.notify_one();
         Ok(())
     }
 
-    /// Waits for changes, and takes some of them. Each new name gets its place, because messages
+    /// Waits for changes, and takes some of them. Each new name gets its mailbox, because messages
     /// can arrive before the answer of the directory.
     pub(super) async fn next_batch(self: &Arc<Self>) -> Vec<Operation> {
         loop {
@@ -275,7 +287,9 @@ impl Names {
 
     fn take_batch(self: &Arc<Self>) -> Vec<Operation> {
         let mut state = self.state();
-        let (mut batch, mut later) = (Vec::new(), VecDeque::new());
+        let mut batch = Vec::new();
+        let mut later = VecDeque::new();
+
         while batch.len() < BATCH_MAX
             && let Some(mut operation) = state.queue.pop_front()
         {
@@ -286,29 +300,31 @@ impl Names {
                     continue;
                 }
                 Operation::Register(registration) => {
-                    registration.place = Some(self.place(&mut state, registration))
+                    registration.mailbox = Some(self.mailbox(&mut state, registration))
                 }
                 Operation::Unregister { .. } | Operation::Meta { .. } => {}
             }
             batch.push(operation);
         }
+
+        // Claims that wait for the end of a drain stay at the front of the queue.
         later.append(&mut state.queue);
         state.queue = later;
-        self.held.send_replace(state.places.len());
+        self.held.send_replace(state.mailboxes.len());
         batch
     }
 
-    fn place(self: &Arc<Self>, state: &mut State, registration: &Registration) -> OwnedName {
+    fn mailbox(self: &Arc<Self>, state: &mut State, registration: &Registration) -> OwnedName {
         state.serial += 1;
-        let (serial, epoch) = (state.serial, state.epoch);
-        let (name, connection): (Arc<str>, Arc<str>) = (
-            registration.claim.name.as_str().into(),
-            format!("c-{epoch}-{serial}").into(),
-        );
+        let serial = state.serial;
+        let epoch = state.epoch;
+        let name: Arc<str> = registration.claim.name.as_str().into();
+        let connection: Arc<str> = format!("c-{epoch}-{serial}").into();
+
         let (inbox, messages) = mpsc::channel(INBOX_MAX);
         let (loss, lost) = watch::channel(None);
         let device = registration.claim.device.clone();
-        let place = Place {
+        let mailbox = Mailbox {
             name: Arc::clone(&name),
             serial,
             device,
@@ -316,8 +332,9 @@ impl Names {
             loss,
             lost_at: None,
         };
-        state.places.insert(Arc::clone(&connection), place);
-        OwnedName::new((name, connection, serial), messages, lost, Arc::clone(self))
+        state.mailboxes.insert(Arc::clone(&connection), mailbox);
+
+        OwnedName::new(name, connection, serial, messages, lost, Arc::clone(self))
     }
 
     /// Puts a message into the inbox of a name. Returns where its result will be, or the reason why
@@ -331,41 +348,48 @@ impl Names {
         if let Some(outcome) = state.repeated.find(&message.id, connection) {
             return Ok(outcome);
         }
+
         let now = clock::now();
-        let place = state
-            .places
+        let mailbox = state
+            .mailboxes
             .get(connection)
-            .filter(|place| place.lost_at.is_none())
+            .filter(|mailbox| mailbox.lost_at.is_none())
             .ok_or(TargetStatus::Gone)?;
         if now >= state.serve_until {
             return Err(TargetStatus::Fenced);
         }
+
         let (sender, outcome) = watch::channel(None);
         let delivery = Delivery {
             message: Arc::clone(message),
             outcome: sender,
         };
-        place
+        mailbox
             .inbox
             .try_send(delivery)
             .map_err(|_| TargetStatus::Refused)?;
+
         state.repeated.add(&message.id, connection, &outcome, now);
         Ok(outcome)
     }
 
     /// Puts a message to everybody into the inbox of each name.
     pub(super) fn deliver_to_all(&self, message: &Arc<DeliverBody>) -> DeliverManyAnswer {
-        let wanted = |place: &Place| {
-            let device = place.device.as_deref().unwrap_or_default();
+        let wanted = |mailbox: &Mailbox| {
+            let device = mailbox.device.as_deref().unwrap_or_default();
             message.devices.is_empty() || message.devices.iter().any(|wanted| wanted == device)
         };
         let connections: Vec<Arc<str>> = {
             let state = self.state();
-            let places = state.places.iter().filter(|(_, place)| wanted(place));
-            places
+            let mailboxes = state
+                .mailboxes
+                .iter()
+                .filter(|(_, mailbox)| wanted(mailbox));
+            mailboxes
                 .map(|(connection, _)| Arc::clone(connection))
                 .collect()
         };
+
         let mut answer = DeliverManyAnswer::default();
         for connection in connections {
             if message

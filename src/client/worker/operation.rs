@@ -37,8 +37,8 @@ pub(super) struct Registration {
     /// Time at which the program has made the claim.
     pub(super) claimed_at: Duration,
     pub(super) answer: oneshot::Sender<RegistrationResult>,
-    /// Place of the name, from the moment when the registration is sent.
-    pub(super) place: Option<OwnedName>,
+    /// Mailbox of the name, from the moment when the registration is sent.
+    pub(super) mailbox: Option<OwnedName>,
 }
 
 /// Result of a registration.
@@ -85,7 +85,7 @@ pub(super) enum OperationBody<'a> {
 impl Operation {
     pub(super) fn body(&self) -> OperationBody<'_> {
         match self {
-            Self::Register(Registration { claim, place, .. }) => {
+            Self::Register(Registration { claim, mailbox, .. }) => {
                 let (policy, max) = match claim.policy {
                     Policy::NewestWins if self.takeover_time_left().is_some() => {
                         ("newest_wins", None)
@@ -93,15 +93,14 @@ impl Operation {
                     Policy::NewestWins | Policy::OldestWins => ("oldest_wins", None),
                     Policy::Shared { max } => ("multi", Some(max)),
                 };
-                let serial = place.as_ref().map_or(0, OwnedName::serial);
-                let (device, meta) = (claim.device.as_deref(), claim.meta.as_deref());
+
                 OperationBody::Register {
-                    serial,
+                    serial: mailbox.as_ref().map_or(0, OwnedName::serial),
                     user: &claim.name,
                     policy,
                     max,
-                    device,
-                    meta,
+                    device: claim.device.as_deref(),
+                    meta: claim.meta.as_deref(),
                 }
             }
             Self::Unregister { serial } => OperationBody::Unregister { serial: *serial },
@@ -143,23 +142,25 @@ impl Operation {
     /// unregisters it.
     pub(super) fn finish(self, revision: u64, result: OpAnswer) {
         match self {
-            Self::Register(Registration { answer, place, .. }) => {
-                let place = place.expect("a registration gets its place before it is sent");
+            Self::Register(Registration {
+                answer, mailbox, ..
+            }) => {
+                let mailbox = mailbox.expect("a registration gets its mailbox before it is sent");
                 let name = match result.error {
                     Some(error) => {
-                        place.forget();
+                        mailbox.forget();
                         Err(error)
                     }
-                    None => Ok(place.granted_at(result.granted.unwrap_or_default())),
+                    None => Ok(mailbox.granted_at(result.granted.unwrap_or_default())),
                 };
                 let _ = answer.send(RegistrationResult { revision, name });
             }
             Self::Meta { answer, .. } => {
-                let _ = answer.send(
-                    result
-                        .error
-                        .map_or(Ok(result.meta_version.unwrap_or_default()), Err),
-                );
+                let version = match result.error {
+                    Some(error) => Err(error),
+                    None => Ok(result.meta_version.unwrap_or_default()),
+                };
+                let _ = answer.send(version);
             }
             Self::Unregister { .. } => {}
         }
@@ -184,7 +185,7 @@ mod tests {
             claim,
             claimed_at: clock::now(),
             answer,
-            place: None,
+            mailbox: None,
         });
         let batch = Batch {
             seq: 2,

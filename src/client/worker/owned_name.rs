@@ -49,7 +49,9 @@ pub struct OwnedName {
 
 impl OwnedName {
     pub(super) fn new(
-        (name, connection, serial): (Arc<str>, Arc<str>, u64),
+        name: Arc<str>,
+        connection: Arc<str>,
+        serial: u64,
         inbox: mpsc::Receiver<Delivery>,
         loss: watch::Receiver<Option<Loss>>,
         names: Arc<Names>,
@@ -74,7 +76,7 @@ impl OwnedName {
         self
     }
 
-    /// Drops the place of a name that was never registered.
+    /// Drops the mailbox of a name that was never registered.
     pub(super) fn forget(self) {
         self.names.forget(&self.connection);
     }
@@ -111,6 +113,7 @@ impl OwnedName {
                 _ = self.loss.wait_for(Option::is_some) => return None,
                 delivery = self.inbox.recv() => delivery?,
             };
+
             // Without a result, the sender looks for the present owner.
             if self.names.serves(&self.connection) {
                 return Some(Message::new(
@@ -150,6 +153,7 @@ impl OwnedName {
             answer,
         };
         self.names.enqueue(&self.connection, change)?;
+
         match version.await {
             Ok(Ok(version)) => Ok(version),
             Ok(Err(error)) => Err(Error::Refused {

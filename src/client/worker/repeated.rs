@@ -17,7 +17,20 @@ const KNOWN_FOR: Duration = Duration::from_secs(300);
 const RESULTS_MAX: usize = 10_000;
 
 /// ID of a message, and connection that it was for.
-type Key = (String, String);
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Key {
+    id: String,
+    connection: String,
+}
+
+impl Key {
+    fn new(id: &str, connection: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            connection: connection.to_owned(),
+        }
+    }
+}
 
 /// Results of the latest messages, complete or not.
 #[derive(Debug, Default)]
@@ -35,7 +48,7 @@ impl RepeatedMessages {
         id: &str,
         connection: &str,
     ) -> Option<watch::Receiver<Option<Outcome>>> {
-        let outcome = self.outcomes.get(&(id.to_owned(), connection.to_owned()))?;
+        let outcome = self.outcomes.get(&Key::new(id, connection))?;
         let is_lost = outcome.has_changed().is_err() && outcome.borrow().is_none();
         (!is_lost).then(|| outcome.clone())
     }
@@ -51,6 +64,7 @@ impl RepeatedMessages {
         if !id.starts_with(KEYED_PREFIX) {
             return;
         }
+
         let is_over = |at: Duration| now.saturating_sub(at) > KNOWN_FOR;
         while self.order.len() >= RESULTS_MAX
             || self.order.front().is_some_and(|(at, _)| is_over(*at))
@@ -59,7 +73,8 @@ impl RepeatedMessages {
                 self.outcomes.remove(&key);
             }
         }
-        let key = (id.to_owned(), connection.to_owned());
+
+        let key = Key::new(id, connection);
         if self.outcomes.insert(key.clone(), outcome.clone()).is_none() {
             self.order.push_back((now, key));
         }

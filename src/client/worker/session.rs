@@ -20,11 +20,12 @@ use switchboard_wire::http::{
 };
 
 /// First and longest pause before a failed request is repeated.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Opener of one session after another.
+/// SessionOpener of one session after another.
 #[derive(Debug)]
-pub(super) struct Opener {
+pub(super) struct SessionOpener {
     client: Client,
     body: OpenSessionBody,
     /// Time at which the present attempt was first sent. Its lease counts from there, whichever
@@ -41,7 +42,7 @@ pub(super) struct Session {
     renew_every: Duration,
 }
 
-impl Opener {
+impl SessionOpener {
     pub(super) fn new(client: Client, body: OpenSessionBody) -> Self {
         Self {
             client,
@@ -62,9 +63,11 @@ impl Opener {
             ..ApiRequest::default()
         };
         let opened: SessionBody = self.client.ask(&call).await?;
+
         self.sent = None;
         self.body.attempt += 1;
         names.begin(opened.epoch, sent + Duration::from_millis(opened.serve_ms));
+
         Ok(Session {
             client: self.client.clone(),
             id: opened.session,
@@ -75,21 +78,22 @@ impl Opener {
 
     /// Opens the next session, however long the cluster refuses or does not answer.
     async fn reopen(&mut self, names: &Names) -> Session {
-        let mut pause = PAUSE.0;
+        let mut pause = PAUSE_MIN;
         loop {
             match self.open(names).await {
                 Ok(session) => return session,
                 Err(error) => names.set_problem(format!("the worker has no session: {error}")),
             }
+
             sleep(jittered(pause)).await;
-            pause = (pause * 2).min(PAUSE.1);
+            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 }
 
-/// Keeps a session open as long as the worker exists. `renewed` learns of each new session.
-pub(super) async fn keep(
-    mut opener: Opener,
+/// Keeps a session open as long as the worker exists. `current` learns of each new session.
+pub(super) async fn keep_open(
+    mut opener: SessionOpener,
     mut session: Session,
     names: Arc<Names>,
     current: tokio::sync::watch::Sender<Session>,
@@ -99,6 +103,7 @@ pub(super) async fn keep(
             () = session.renew(&names) => {}
             () = session.change_names(&names) => {}
         }
+
         names.end(&Loss::LeaseOver);
         session = opener.reopen(&names).await;
         current.send_replace(session.clone());
@@ -123,6 +128,7 @@ impl Session {
             is_repeatable: true,
             ..ApiRequest::default()
         };
+
         self.client.apis().send(&call).await.map(drop)
     }
 
@@ -147,6 +153,7 @@ impl Session {
         let mut pause = self.renew_every;
         loop {
             sleep(jittered(pause)).await;
+
             let sent = clock::now();
             match self.client.ask::<RenewAnswer>(&call).await {
                 Ok(answer) => {
@@ -174,8 +181,9 @@ impl Session {
             let operations = names.next_batch().await;
             match self.send_in_time(seq, &operations).await {
                 Ok(BatchAnswer { revision, results }) => {
-                    let finished = operations.into_iter().zip(results);
-                    finished.for_each(|(operation, result)| operation.finish(revision, result));
+                    for (operation, result) in operations.into_iter().zip(results) {
+                        operation.finish(revision, result);
+                    }
                 }
                 // The next session makes the claims again.
                 Err(ErrorBody { error, .. })
@@ -188,9 +196,9 @@ impl Session {
                         error: Some(error.clone()),
                         ..OpAnswer::default()
                     };
-                    operations
-                        .into_iter()
-                        .for_each(|operation| operation.finish(0, refused()));
+                    for operation in operations {
+                        operation.finish(0, refused());
+                    }
                     return;
                 }
             }
@@ -231,7 +239,7 @@ impl Session {
         while let Err(error) = self.client.ask::<RenewAnswer>(&call).await
             && !matches!(error, Error::Refused { .. })
         {
-            sleep(jittered(PAUSE.0)).await;
+            sleep(jittered(PAUSE_MIN)).await;
         }
     }
 
@@ -247,14 +255,15 @@ impl Session {
             is_repeatable: true,
             ..ApiRequest::default()
         };
-        let mut pause = PAUSE.0;
+
+        let mut pause = PAUSE_MIN;
         loop {
             match self.client.ask(&call).await {
                 Ok(answer) => return Ok(answer),
                 Err(Error::Refused { body, .. }) => return Err(*body),
                 Err(_) => sleep(jittered(pause)).await,
             }
-            pause = (pause * 2).min(PAUSE.1);
+            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 }
