@@ -13,7 +13,7 @@ use switchboard_directory::{
     ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope,
 };
 use switchboard_push::carrier::Carrier;
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
     CallRequest, CallResult, OnResults, PushRequest, PushResult, PushTally, SearchResult, Sequence,

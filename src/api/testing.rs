@@ -727,7 +727,7 @@ impl Backend for TestBackend {
         })
     }
 
-    fn store(&self) -> &dyn switchboard_push::store::MessageStore {
+    fn store(&self) -> &dyn switchboard_push::storage::store::MessageStore {
         &absent_store::AbsentStore
     }
 

@@ -9,7 +9,7 @@ use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, 
 use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
 use switchboard_peer::Directory;
 use switchboard_push::carrier::Carrier;
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_push::{
     CallRequest, CallResult, OnResults, PushRequest, PushResult, PushTally, Router, SearchResult,

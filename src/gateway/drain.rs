@@ -25,7 +25,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Drain, DrainMark, DrainPlan};
 use switchboard_peer::Directory;
-use switchboard_push::store::PAUSE_MAX;
+use switchboard_push::storage::store::PAUSE_MAX;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;

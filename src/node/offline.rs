@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
-use switchboard_push::message_backup::MAGIC;
+use switchboard_push::storage::backup::MAGIC;
 use switchboard_raft::{self as raft, Backup, BackupInfo, MemberRole, Survey, UpTo};
 use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Command, FORMAT_10, RuleCommand, StoreChoice};
-use switchboard_push::store::{MessageStore, is_alive};
+use switchboard_push::storage::store::{MessageStore, is_alive};
 use switchboard_push::view::View;
 use switchboard_raft::MemberState;
 use switchboard_runtime::{clock, random};

@@ -15,8 +15,7 @@
 //! - `deliver_url` reaches custom gateways by HTTP, and `session_streams` through their
 //!   [`carrier`]; both send `custom_bodies`
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
-//! - [`store`] numbers and keeps messages, in the form of [`stored`]; `storing` appends pushes
-//! - [`message_backup`] is the file with all stored messages
+//! - [`storage`] appends pushes to the message store, and has the formats of stored messages
 //! - [`PushTally`] counts the results of recent pushes
 //! - [`trace`] puts a trace context into headers and log lines; [`hops`] logs the hops of a push
 //! - [`view`] is the read access to the directory, from memory
@@ -33,7 +32,6 @@ pub mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
-pub mod message_backup;
 mod named;
 mod order;
 mod processes;
@@ -44,9 +42,7 @@ mod router;
 mod runs;
 mod session_streams;
 pub mod shares;
-pub mod store;
-pub mod stored;
-mod storing;
+pub mod storage;
 mod tally;
 #[cfg(test)]
 mod tests;

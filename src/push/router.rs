@@ -28,7 +28,7 @@ use crate::reattachments::Reattachments;
 use crate::recovery::backlog::MissedNotices;
 use crate::recovery::gateway_search::GatewaySearch;
 use crate::request::{PushRefused, PushRequest, PushResult};
-use crate::store::{MessageStore, PAUSE_MAX};
+use crate::storage::store::{MessageStore, PAUSE_MAX};
 use crate::view::{VIEW_AGE_MAX, View};
 
 /// Longest wait for a young view, once for each outage. After it, pushes go to the known targets.

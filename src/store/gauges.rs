@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use switchboard_push::store::state_of;
+use switchboard_push::storage::store::state_of;
 use switchboard_push::view::View;
 use switchboard_runtime::random;
 use switchboard_wire::http::StoreState;

@@ -1,4 +1,4 @@
-//! Engines of [`MessageStore`](switchboard_push::store::MessageStore).
+//! Engines of [`MessageStore`](switchboard_push::storage::store::MessageStore).
 //!
 //! - [`SelectedStore`]: the engine that settings and directory select, with metrics
 //! - [`embedded`]: a file on one directory node

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_directory::{StoreChoice, Stream};
 use switchboard_peer::Directory;
-use switchboard_push::store::{MessageStore, Pause};
+use switchboard_push::storage::store::{MessageStore, Pause};
 use switchboard_push::view::View;
 use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::Purpose;

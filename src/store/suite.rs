@@ -6,7 +6,7 @@ pub(crate) mod streams;
 
 use bytes::Bytes;
 use switchboard_directory::{Retention, Stream};
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_test_kit::poll;
 use switchboard_test_support::patience;
 use switchboard_wire::stored::{Append, AppendKey, Link, Page, Read, ReadFrom, StoreError};

@@ -4,6 +4,7 @@
 //! An exception to a rule is listed with its reason. An exception that is no longer needed is a
 //! finding.
 
+mod arrows;
 mod layers;
 mod monitoring;
 mod source;

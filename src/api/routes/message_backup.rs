@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{MessageRules, Role};
-use switchboard_push::message_backup::{
+use switchboard_push::storage::backup::{
     BackupEncoder, BackupError, BackupReader, SavedStream, StreamNames,
 };
 use switchboard_runtime::net::http::ListenerInfo;

@@ -9,7 +9,7 @@ use axum::response::Response;
 use serde_json::json;
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
 use switchboard_directory::{Retention, Role, Stream, StreamKind, StreamName, scope};
-use switchboard_push::stored::stream_of;
+use switchboard_push::storage::message::stream_of;
 use switchboard_wire::http::{ErrorCode, MessagePage, MessagesDeleted};
 
 use crate::extract::caller::Caller;

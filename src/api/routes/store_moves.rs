@@ -10,7 +10,7 @@ use axum::response::Response;
 use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, Role, StoreChoice};
-use switchboard_push::store::is_alive;
+use switchboard_push::storage::store::is_alive;
 use switchboard_wire::http::{
     Applied, ErrorCode, KEEP_MESSAGES_HEADER, MessageStoreBody, MessageStoreCompacted,
     MessageStoreMoved, StoreEngine,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_push::store::{MessageStore, state_of};
+use switchboard_push::storage::store::{MessageStore, state_of};
 use switchboard_wire::http::{MessageStoreReport, StoreState};
 use switchboard_wire::stored::Usage;
 

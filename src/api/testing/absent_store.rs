@@ -2,7 +2,7 @@
 
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::Stream;
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use switchboard_api::telemetry;
 use switchboard_push::carrier::Carrier;
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_push::{PushTally, QueryLinks};
 use switchboard_runtime::lock::Lock;
 use switchboard_store::{SelectedStore, StoreUser};

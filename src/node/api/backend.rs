@@ -12,7 +12,7 @@ use switchboard_api::{
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_peer as client;
 use switchboard_push::early_results::OnEarlyResults;
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
     CallRequest, CallResult, Local, OnResults, PushRequest, PushResult, PushTally, QueryLinks,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use switchboard_directory::{Directory, MessageRules};
-use switchboard_push::message_backup::{BackupEncoder, BackupTotals, StreamNames};
+use switchboard_push::storage::backup::{BackupEncoder, BackupTotals, StreamNames};
 use switchboard_raft::{self as raft, FORMER_DIR, UpTo};
 use switchboard_store::embedded::{FOLDER, StoppedStore};
 use switchboard_wire::store_backup::ExportCursor;

@@ -17,7 +17,7 @@ use super::results::{FinishedPush, OnResults};
 use crate::order::{QueuedPush, Sequence};
 use crate::request::{PushRequest, Target};
 use crate::router::{Local, Router};
-use crate::storing::{Appended, apply_link};
+use crate::storage::append::{Appended, apply_link};
 use crate::view::{Need, TopicSessions, View};
 
 /// Time without an answer after which a store that has announced no pause counts as away.

@@ -23,7 +23,7 @@ pub use self::results::{FinishedPush, OnResults, RunResults};
 use crate::order::{Run, Sequence};
 use crate::request::{PushRefused, PushRequest, PushResult};
 use crate::router::{BatchContext, FRESH_WITHIN, Local, Router, complete_report};
-use crate::storing;
+use crate::storage::append;
 use crate::view::View;
 
 /// Most [shared bytes](Burst::shared_bytes) of a sender, which count against none of its own
@@ -136,11 +136,7 @@ impl<V: View, L: Local> Router<V, L> {
             let request = &burst.requests[position];
             complete_report(&mut result, request, is_stale);
             if let Some(stored) = burst.stored(position) {
-                result = Ok(storing::report(
-                    stored.clone(),
-                    result,
-                    self.view.revision(),
-                ));
+                result = Ok(append::report(stored.clone(), result, self.view.revision()));
             }
             FinishedPush {
                 tag: burst.tags[position],

@@ -1,6 +1,6 @@
 //! Store of a cluster without rules.
 
-use crate::store::MessageStore;
+use crate::storage::store::MessageStore;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::Stream;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};

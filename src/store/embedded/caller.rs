@@ -7,7 +7,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::StoreChoice;
 use switchboard_peer::links::Routes;
-use switchboard_push::store::{PAUSE_MAX, Pause, STORE_TIMEOUT};
+use switchboard_push::storage::store::{PAUSE_MAX, Pause, STORE_TIMEOUT};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::{clock, random};
 use switchboard_wire::peer::Hello;

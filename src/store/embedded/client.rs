@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Stream;
 use switchboard_peer::links::Routes;
-use switchboard_push::store::{MessageStore, Pause};
+use switchboard_push::storage::store::{MessageStore, Pause};
 use switchboard_runtime::random;
 use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::{FRAME_BYTES_MAX, Hello};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_push::store::{PAUSE_MAX, Pause};
+use switchboard_push::storage::store::{PAUSE_MAX, Pause};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

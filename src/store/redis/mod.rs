@@ -34,7 +34,7 @@ use futures_util::future::{BoxFuture, join_all};
 use redis::Value;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{MessageRules, Stream};
-use switchboard_push::store::{MessageStore, STORE_TIMEOUT};
+use switchboard_push::storage::store::{MessageStore, STORE_TIMEOUT};
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 

@@ -2,7 +2,7 @@
 
 use serde_json::value::RawValue;
 use switchboard_directory::Stream;
-use switchboard_push::stored::StoredMessage;
+use switchboard_push::storage::message::StoredMessage;
 use switchboard_runtime::clock;
 use switchboard_wire::http::{MessagePage, RawValueEq, StoredMessageBody};
 use switchboard_wire::peer::Payload;

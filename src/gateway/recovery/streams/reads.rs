@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use switchboard_directory::Stream;
-use switchboard_push::store::{MessageStore, Pause};
+use switchboard_push::storage::store::{MessageStore, Pause};
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use switchboard_directory::{ConnectionId, Revision};
-use switchboard_push::stored::StoredMessage;
+use switchboard_push::storage::message::StoredMessage;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::Message;
 use switchboard_wire::stored::{Entry, Link, Page, Position};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method};
 use clap::Args;
-use switchboard_push::message_backup::{BackupEncoder, BackupError, BackupReader};
+use switchboard_push::storage::backup::{BackupEncoder, BackupError, BackupReader};
 use switchboard_wire::http::MessagesRestored;
 
 use crate::cli::backup_file::{is_stdio, stdin};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 use switchboard_node::offline::{self, MessageRescue};
-use switchboard_push::message_backup::{BackupReader, BackupTotals};
+use switchboard_push::storage::backup::{BackupReader, BackupTotals};
 use switchboard_runtime::net::http::without_secrets;
 
 use crate::cli::backup_file::Destination;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use switchboard_directory::{Retention, Stream};
-use switchboard_push::message_backup::{BackupEncoder, BackupError, BackupReader, SavedStream};
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::backup::{BackupEncoder, BackupError, BackupReader, SavedStream};
+use switchboard_push::storage::store::MessageStore;
 use switchboard_test_support::golden;
 use switchboard_wire::store_backup::{
     Export, ExportCursor, ExportPage, Import, ImportCounts, StreamPart,

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready};
 use switchboard_directory::StoreChoice;
 use switchboard_peer::links::{Identity, IncomingLink, Routes, greet};
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::Listener;

@@ -1,7 +1,7 @@
 //! Ways to a single server, and servers that refuse or stay silent.
 
 use futures_util::FutureExt;
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_runtime::net::http::Authorities;
 use switchboard_test_kit::{Authority, Signal, skip_unsupported};
 use switchboard_wire::stored::{ReadFrom, StoreError};

@@ -1,6 +1,6 @@
 //! Servers that change behind one address, and rollbacks of a running server.
 
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_test_kit::poll;
 use switchboard_test_support::patience;
 use switchboard_wire::stored::{Position, ReadFrom};

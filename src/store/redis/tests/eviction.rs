@@ -1,7 +1,7 @@
 //! Loss of single keys, as by eviction. No message comes twice or stays away without a gap.
 
 use switchboard_directory::{Retention, Stream};
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_wire::stored::{Link, StoreError};
 
 use super::records::{HEAD, KEY, LIST, MARK, PAGES, STATE, start};

@@ -1,6 +1,6 @@
 //! Servers for the common suite: one, or a Cluster with `SWITCHBOARD_TEST_REDIS_CLUSTER`.
 
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 
 use super::server::{Network, Server, store_at};
 use crate::redis::RedisStore;

@@ -2,7 +2,7 @@
 
 use std::io::{Error, Result};
 
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

@@ -1,7 +1,7 @@
 //! Keys of a stream: their format and their lifetimes.
 
 use switchboard_directory::{Retention, Stream};
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_wire::stored::{Entry, Link, Position, Read, ReadFrom, StoreError};
 
 use super::server::{Network, Server};

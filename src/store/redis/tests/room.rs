@@ -8,7 +8,7 @@ use switchboard_directory::{
     AppRules, MessageRule, MessageRules, Retention, RuleChange, StoreChoice, Stream, StreamKind,
     scope,
 };
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::stored::{ReadFrom, StoreError};
 use switchboard_wire::survey::{Survey, SurveyQuery};

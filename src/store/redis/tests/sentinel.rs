@@ -1,6 +1,6 @@
 //! Failovers behind Sentinels.
 
-use switchboard_push::store::MessageStore;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_wire::stored::ReadFrom;
 
 use super::server::{Network, PORT, Server, store_at};

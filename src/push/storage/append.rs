@@ -15,14 +15,14 @@ use crate::request::{
     NotStored, PushRefused, PushReport, PushRequest, PushResult, StoredPush, Target,
 };
 use crate::router::{BatchContext, Local, Router};
-use crate::stored::StoredMessage;
+use crate::storage::message::StoredMessage;
 use crate::view::{LINEARIZE_MAX, View};
 
 /// Bytes that one request may append. A list of users stores its message once for each of them.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// Result of a push in the store; `None` if it is not to be stored.
-pub(super) type Appended = Result<Option<Link>, PushRefused>;
+pub(crate) type Appended = Result<Option<Link>, PushRefused>;
 
 impl PushRequest {
     /// Whether the request asks for the store, or a rule stores it.
@@ -45,7 +45,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Stores the requests that need it, and routes all but those that the store has refused.
-    pub(super) async fn store_and_route(
+    pub(crate) async fn store_and_route(
         &self,
         requests: &[PushRequest],
         context: BatchContext<'_>,
@@ -82,7 +82,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Appends messages in order, with one result for each request.
-    pub(super) async fn append(&self, requests: &[PushRequest]) -> Vec<Appended> {
+    pub(crate) async fn append(&self, requests: &[PushRequest]) -> Vec<Appended> {
         // The rule may be newer than the view.
         let lacks_rule = |request: &PushRequest| {
             request.storage.wish == Some(true) && self.stream_of(request).is_none()
@@ -234,7 +234,7 @@ fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
 }
 
 /// Gives a request the id of its message in the store, and returns its place there.
-pub(super) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
+pub(crate) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
     let message = Arc::make_mut(&mut request.message);
     message.id = link.message_id(&message.id).into();
     message.link = Some(link);
@@ -249,7 +249,7 @@ pub(super) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
 }
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
-pub(super) fn report(mut stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
+pub(crate) fn report(mut stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
     stored.is_routed = matches!(pushed, Ok(_) | Err(PushRefused::Offline { .. }));
 
     let mut report = match pushed {
