@@ -81,11 +81,11 @@ const PACKAGES: [(&str, &str); 17] = [
     ("gateway", "gateway"),
     ("net", "runtime::net"),
     ("node", "node"),
-    ("peer", "client::peer"),
+    ("peer", "peer::links"),
     ("push", "push"),
     ("roles", "program::roles"),
     ("shutdown", "program::shutdown"),
-    ("signature", "api::signature"),
+    ("signature", "runtime::signature"),
     ("tokens", "gateway::tokens"),
     ("view", "push::view"),
 ];
@@ -326,6 +326,7 @@ mod tests {
         let filter = "switchboard::api=debug,switchboard::net::http=trace,switchboard::roles=info,switchboard::trace=debug,switchboard=warn,info";
         let meant = "switchboard_api=debug,switchboard_runtime::net::http=trace,switchboard_program::roles=info,switchboard::trace=debug,switchboard=warn,info";
         assert_eq!(by_package(filter), meant);
+        assert_eq!(by_package("switchboard::peer"), "switchboard_peer::links");
     }
 
     #[test]

@@ -24,7 +24,7 @@ const WITH_FILES: &str =
     r#"for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}"; done; exec "$@""#;
 
 const LOG: &str =
-    "info,openraft=error,switchboard_peer::links::names=debug,switchboard_node::streams=debug";
+    "info,openraft=error,switchboard_peer::links::names=debug,switchboard_node::links=debug";
 
 /// Secured cluster whose processes know each other only by name. A host is the last byte of its
 /// address.
