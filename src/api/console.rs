@@ -128,7 +128,7 @@ fn socket_source(backend: &dyn Backend, url: &str) -> Option<String> {
     let sessions = backend.view().sessions().value;
     let is_announced = sessions
         .iter()
-        .any(|(_, session, _)| session.addresses.url.as_deref() == Some(url));
+        .any(|live| live.session.addresses.url.as_deref() == Some(url));
     if !is_announced {
         return None;
     }

@@ -18,7 +18,7 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection,
-    Outage, Reachability, View, Waiters,
+    Outage, Reachability, SessionLoad, View, Waiters,
 };
 use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use switchboard_wire::delivery::{Batch, BroadcastTotals, Receipt};
@@ -347,12 +347,9 @@ impl View for TestView {
         }
     }
 
-    fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
+    fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
         let directory = self.directory.lock().unwrap();
-        let value = directory
-            .sessions()
-            .map(|live| (live.epoch, Arc::clone(live.session), live.connections))
-            .collect();
+        let value = directory.sessions().map(SessionLoad::from).collect();
         AtRevision {
             value,
             revision: directory.revision(),
@@ -655,7 +652,7 @@ impl Backend for TestBackend {
                         .sessions()
                         .value
                         .iter()
-                        .map(|(epoch, _, _)| (*epoch, 2411))
+                        .map(|live| (live.epoch, 2411))
                         .collect(),
                 ),
                 DirectoryRequest::Find(_) | DirectoryRequest::LastSeen { .. } => {

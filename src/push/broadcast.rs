@@ -23,7 +23,9 @@ use switchboard_wire::delivery::{
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{BatchContext, GatewayBatch, Local, Router, in_time};
-use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, Need, TopicSessions, View};
+use crate::view::{
+    AtRevision, FreshnessError, LINEARIZE_MAX, Need, SessionLoad, TopicSessions, View,
+};
 
 /// Gateway that may have recipients, with its part of the rate.
 #[derive(Debug, Clone)]
@@ -129,7 +131,7 @@ impl<V: View, L: Local> Router<V, L> {
                 .sessions()
                 .value
                 .into_iter()
-                .map(|(epoch, ..)| epoch)
+                .map(|live| live.epoch)
                 .collect();
             let mut again = Vec::new();
             for ((progress, first), now) in progress.iter_mut().zip(firsts).zip(&after) {
@@ -171,7 +173,7 @@ impl<V: View, L: Local> Router<V, L> {
             .sessions()
             .value
             .iter()
-            .any(|(_, session, count)| *count == 0 && is_skipped(session))
+            .any(|live| live.connections == 0 && is_skipped(&live.session))
     }
 
     /// Gateways that may have recipients, for each request.
@@ -237,21 +239,24 @@ impl<V: View, L: Local> Router<V, L> {
                 } = self.view.sessions();
                 let holds_all = held_all && self.view.holds_all();
 
-                value.retain(|(_, session, _)| session.serves(app_of(request)));
+                value.retain(|live| live.session.serves(app_of(request)));
                 if holds_all {
                     // A gateway that can't be reached does not matter if it has no connections.
-                    value.retain(|(_, session, count)| {
-                        *count > 0 || session.addresses.peer.is_some()
+                    value.retain(|live| {
+                        live.connections > 0 || live.session.addresses.peer.is_some()
                     });
                 }
 
                 // Only a full view knows the number of connections of each gateway.
-                let counts = holds_all.then(|| value.iter().map(|(.., count)| count).sum::<u64>());
+                let counts =
+                    holds_all.then(|| value.iter().map(|live| live.connections).sum::<u64>());
                 let everybody = value.len() as u64;
-                let gateway = |(epoch, session, count)| {
-                    let rate_per_s =
-                        counts.map_or_else(|| part(1, everybody), |all| part(count, all));
-                    Gateway::new(epoch, session, rate_per_s, revision)
+                let gateway = |live: SessionLoad| {
+                    let rate_per_s = match counts {
+                        Some(all) => part(live.connections, all),
+                        None => part(1, everybody),
+                    };
+                    Gateway::new(live.epoch, live.session, rate_per_s, revision)
                 };
                 AtRevision {
                     value: value.into_iter().map(gateway).collect(),

@@ -22,7 +22,7 @@ pub fn of_cluster<'a>(
     let sessions = view.sessions().value;
     let gateways = sessions
         .iter()
-        .flat_map(|(_, session, _)| of_gateway(&session.addresses));
+        .flat_map(|live| of_gateway(&live.session.addresses));
 
     nodes
         .chain(gateways)

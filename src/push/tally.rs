@@ -94,7 +94,7 @@ impl PushTally {
         let sessions = view.sessions().value;
         let epochs = sessions
             .iter()
-            .map(|(epoch, session, _)| (&*session.gateway, *epoch))
+            .map(|live| (&*live.session.gateway, live.epoch))
             .collect();
 
         PushStats {
@@ -243,8 +243,8 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
         Target::All => {
             let sessions = view.sessions().value.into_iter();
             sessions
-                .filter(|(.., count)| *count > 0 || !view.holds_all())
-                .map(|(_, session, _)| session)
+                .filter(|live| live.connections > 0 || !view.holds_all())
+                .map(|live| live.session)
                 .collect()
         }
     };

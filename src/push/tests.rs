@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{
     Batch, Command, ConnectionId, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession,
-    Policy, Reason, Register, Revision, Session,
+    Policy, Reason, Register, Revision,
 };
 use switchboard_peer::links::Routes;
 use switchboard_runtime::net::http::Client;
@@ -30,7 +30,7 @@ use switchboard_wire::peer::{Ack, TargetStatus, Who};
 use super::*;
 use crate::view::{
     AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError,
-    LocatedConnection, Reachability, View, Waiters,
+    LocatedConnection, Reachability, SessionLoad, View, Waiters,
 };
 
 /// View of a process, beside the true state of the directory.
@@ -190,12 +190,9 @@ impl View for LaggingView {
         unreachable!("a push lists nothing")
     }
 
-    fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
+    fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
         let known = self.known.lock().unwrap();
-        let value = known
-            .sessions()
-            .map(|live| (live.epoch, Arc::clone(live.session), live.connections))
-            .collect();
+        let value = known.sessions().map(SessionLoad::from).collect();
         AtRevision {
             value,
             revision: known.revision(),

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_directory::{
-    Connection, ConnectionId, DrainMark, Epoch, MessageRules, Revision, Session, StoreChoice,
-    Stream, StreamKind,
+    Connection, ConnectionId, DrainMark, Epoch, LiveSession, MessageRules, Revision, Session,
+    StoreChoice, Stream, StreamKind,
 };
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
@@ -102,6 +102,27 @@ pub struct AtRevision<T> {
     pub revision: Revision,
 }
 
+/// Live session with the number of its connections.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionLoad {
+    /// Epoch of the session.
+    pub epoch: Epoch,
+    /// Stored data of the session.
+    pub session: Arc<Session>,
+    /// Number of its live connections.
+    pub connections: u64,
+}
+
+impl From<LiveSession<'_>> for SessionLoad {
+    fn from(live: LiveSession<'_>) -> Self {
+        Self {
+            epoch: live.epoch,
+            session: Arc::clone(live.session),
+            connections: live.connections,
+        }
+    }
+}
+
 /// Numbers of live connections and online users.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ConnectionCounts {
@@ -184,8 +205,8 @@ pub trait View: Send + Sync + 'static {
     fn scan(&self, after: Option<ConnectionId>, limit: usize)
     -> AtRevision<Vec<LocatedConnection>>;
 
-    /// Live sessions ordered by epoch, each with the number of its live connections.
-    fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>>;
+    /// Live sessions, ordered by epoch.
+    fn sessions(&self) -> AtRevision<Vec<SessionLoad>>;
 
     /// Live session with this epoch.
     fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
@@ -193,8 +214,8 @@ pub trait View: Send + Sync + 'static {
         AtRevision {
             value: value
                 .into_iter()
-                .find(|(of, ..)| *of == epoch)
-                .map(|(_, session, _)| session),
+                .find(|live| live.epoch == epoch)
+                .map(|live| live.session),
             revision,
         }
     }

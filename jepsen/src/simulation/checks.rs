@@ -326,7 +326,7 @@ fn compare_replica(cluster: &Cluster, at: usize) {
         .map(|found| (found.id, found.connection))
         .collect();
     let true_sessions: Vec<u64> = truth.sessions().map(|live| live.epoch).collect();
-    let shown_sessions: Vec<u64> = sessions.value.iter().map(|(epoch, _, _)| *epoch).collect();
+    let shown_sessions: Vec<u64> = sessions.value.iter().map(|live| live.epoch).collect();
     let same = shown == true_connections && shown_sessions == true_sessions;
     drop(pages);
     if !same {

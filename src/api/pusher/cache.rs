@@ -69,10 +69,10 @@ async fn ask(
 ) -> Option<CachedEvent> {
     // Rendezvous hashing: all processes that know the same gateways choose the same holders.
     let mut gateways = backend.view().sessions().value;
-    gateways.retain(|(_, session, _)| session.addresses.peer.is_some());
-    gateways.sort_by_cached_key(|(_, session, _)| {
+    gateways.retain(|live| live.session.addresses.peer.is_some());
+    gateways.sort_by_cached_key(|live| {
         Sha256::new_with_prefix(&**topic)
-            .chain_update(&*session.gateway)
+            .chain_update(&*live.session.gateway)
             .finalize()
     });
 
@@ -82,8 +82,7 @@ async fn ask(
     };
     let holders = gateways.iter().take(COPIES);
     let answers = join_all(
-        holders
-            .map(|(epoch, session, _)| backend.ask_gateway(*epoch, session, ask.clone(), TIMEOUT)),
+        holders.map(|live| backend.ask_gateway(live.epoch, &live.session, ask.clone(), TIMEOUT)),
     );
 
     let event = |answer| {

@@ -275,8 +275,8 @@ impl ConnectionFilter {
         let AtRevision { value, revision } = view.sessions();
         let epoch = value
             .iter()
-            .find(|(_, session, _)| *session.gateway == *gateway)
-            .map(|(epoch, _, _)| *epoch);
+            .find(|live| *live.session.gateway == *gateway)
+            .map(|live| live.epoch);
         match epoch {
             Some(epoch) => self.of_all(view, Some(epoch), scan_max),
             None => AtRevision {

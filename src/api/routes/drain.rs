@@ -83,11 +83,9 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let view = api.backend.view();
     let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
-    let live = sessions
-        .iter()
-        .find(|(_, session, _)| session.gateway == gateway);
+    let live = sessions.iter().find(|live| live.session.gateway == gateway);
     let connections = live
-        .map(|(.., connections)| *connections)
+        .map(|live| live.connections)
         .filter(|_| shown && view.holds_all());
 
     let answer = DrainAnswer {

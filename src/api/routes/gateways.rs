@@ -13,7 +13,7 @@ use serde_json::Value;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{Directory, Epoch, Session};
-use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, View};
+use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, SessionLoad, View};
 use switchboard_wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
@@ -43,9 +43,6 @@ const BACKOFF: ReconnectBackoff = ReconnectBackoff {
     factor: 1.8,
     jitter: 0.5,
 };
-
-/// Live session with its number of connections, as [`View::sessions`] returns it.
-type SessionLoad = (Epoch, Arc<Session>, u64);
 
 /// Totals of all apps, and the load of each session.
 struct ClusterLoad {
@@ -180,7 +177,7 @@ enum WithCarriers<'a, T> {
 }
 
 fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> WithCarriers<'a, T> {
-    let carrier = |(epoch, session, _): &SessionLoad| {
+    let carrier = |SessionLoad { epoch, session, .. }: &SessionLoad| {
         Some((*epoch, session.attachment.as_ref()?.carrier.to_string()))
     };
     let mut carriers: HashMap<_, _> = sessions.iter().filter_map(carrier).collect();
@@ -235,12 +232,9 @@ fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLo
     let shown = state
         .sessions()
         .filter(|live| live.session.attachment.is_none() || live.session.serves(app));
-    let loads = shown.map(|live| {
-        (
-            live.epoch,
-            Arc::clone(live.session),
-            state.connections_in(app, live.epoch),
-        )
+    let loads = shown.map(|live| SessionLoad {
+        connections: state.connections_in(app, live.epoch),
+        ..live.into()
     });
     AtRevision {
         value: loads.collect(),
@@ -310,26 +304,32 @@ fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64
     };
     let sum: f64 = sessions
         .iter()
-        .map(|(_, session, connections)| inverse(session, *connections))
+        .map(|live| inverse(&live.session, live.connections))
         .sum();
 
     let mut gateways: Vec<Gateway> = sessions
         .iter()
-        .map(|(epoch, session, connections)| Gateway {
-            id: session.gateway.to_string(),
-            url: session.addresses.url.as_deref().map(str::to_owned),
-            epoch: *epoch,
-            connections: *connections,
-            draining: draining(session),
-            weight: if sum > 0.0 {
-                inverse(session, *connections) / sum
-            } else {
-                0.0
+        .map(
+            |SessionLoad {
+                 epoch,
+                 session,
+                 connections,
+             }| Gateway {
+                id: session.gateway.to_string(),
+                url: session.addresses.url.as_deref().map(str::to_owned),
+                epoch: *epoch,
+                connections: *connections,
+                draining: draining(session),
+                weight: if sum > 0.0 {
+                    inverse(session, *connections) / sum
+                } else {
+                    0.0
+                },
+                lease_remaining_ms: leases.get(epoch).copied(),
+                lease_ms: session.lease_ms,
+                api: session.addresses.api.as_deref().map(str::to_owned),
             },
-            lease_remaining_ms: leases.get(epoch).copied(),
-            lease_ms: session.lease_ms,
-            api: session.addresses.api.as_deref().map(str::to_owned),
-        })
+        )
         .collect();
 
     gateways.sort_by(|a, b| a.id.cmp(&b.id));

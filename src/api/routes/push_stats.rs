@@ -10,6 +10,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use switchboard_directory::{Epoch, Role, Session};
+use switchboard_push::view::SessionLoad;
 use switchboard_wire::http::{FailingGateway, Member, PushResults, PushStats};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
@@ -113,7 +114,7 @@ async fn of_gateways(api: &Api) -> Vec<Report> {
     let sessions = api.backend.view().sessions().value;
 
     let mut asked = Vec::new();
-    for (epoch, session, _) in &sessions {
+    for SessionLoad { epoch, session, .. } in &sessions {
         let name = format!("gateway {}", session.gateway);
         if session.addresses.peer.is_some() && *name != *api.audit.name {
             asked.push(async move {
@@ -196,7 +197,7 @@ fn without_deliver_url(api: &Api) -> Vec<String> {
         .sessions()
         .value
         .into_iter()
-        .map(|(_, session, _)| session);
+        .map(|live| live.session);
     let sessions = sessions.filter(|session| session.attachment.is_none());
     let closed = sessions.filter(|session| {
         session.addresses.peer.is_none() && session.addresses.deliver_url.is_none()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use switchboard_directory::Epoch;
-use switchboard_push::view::View;
+use switchboard_push::view::{SessionLoad, View};
 use switchboard_runtime::net::http::location_of;
 
 use super::owner_urls::REACH_WITHIN;
@@ -26,7 +26,7 @@ pub(super) struct Warned<T> {
 /// Live sessions by the URL that they share with another one.
 fn groups(view: &dyn View) -> impl Iterator<Item = Vec<(Epoch, Arc<str>)>> {
     let mut by_url = BTreeMap::<_, Vec<_>>::new();
-    for (epoch, session, _) in view.sessions().value {
+    for SessionLoad { epoch, session, .. } in view.sessions().value {
         if let Some(url) = &session.addresses.deliver_url {
             by_url
                 .entry(location_of(url).to_owned())

@@ -153,7 +153,7 @@ pub(crate) async fn largest(
     let gateways: Vec<Gateway> = sessions
         .value
         .into_iter()
-        .map(|(epoch, session, _)| (epoch, session))
+        .map(|live| (live.epoch, live.session))
         .collect();
 
     // A topic with many subscribers on few gateways is among the largest topics of one of them.

@@ -76,7 +76,7 @@ impl Redirects {
             .sessions()
             .value
             .into_iter()
-            .map(|(_, session, _)| session);
+            .map(|live| live.session);
         sessions
             .filter(|other| {
                 *other.gateway != *self.settings.id && !drains.contains_key(&other.gateway)

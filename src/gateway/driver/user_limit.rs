@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Per, Policy, Reason, scope};
-use switchboard_push::view::View;
+use switchboard_push::view::{SessionLoad, View};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::random;
 use switchboard_wire::close::CloseCode;
@@ -148,13 +148,15 @@ async fn probe_owner(driver: &Driver, owner: ConnectionId) -> ProbeOutcome {
     let ask = GatewayAsk::Probe(owner);
 
     let mut sessions = driver.replica().sessions().value.into_iter();
-    let answer = match sessions.find(|(epoch, ..)| *epoch == owner.epoch) {
+    let answer = match sessions.find(|live| live.epoch == owner.epoch) {
         _ if driver.peers.lease.epoch() == Some(owner.epoch) => {
             Some(queries::answer(peers, ask).await)
         }
         // A custom gateway answers for its connections with its lease.
-        Some((_, session, _)) if session.addresses.peer.is_none() => return ProbeOutcome::Taken,
-        Some((epoch, session, _)) => {
+        Some(SessionLoad { session, .. }) if session.addresses.peer.is_none() => {
+            return ProbeOutcome::Taken;
+        }
+        Some(SessionLoad { epoch, session, .. }) => {
             queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await
         }
         None => None,

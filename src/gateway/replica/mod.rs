@@ -54,8 +54,8 @@ use switchboard_directory::{
 use switchboard_peer::Directory;
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError,
-    LINEARIZE_MAX, LocatedConnection, NameChanges, Need, Outage, Reachability, Sessions, View,
-    Waiters,
+    LINEARIZE_MAX, LocatedConnection, NameChanges, Need, Outage, Reachability, SessionLoad,
+    Sessions, View, Waiters,
 };
 use switchboard_runtime::clock;
 use switchboard_wire::delivery::Batch;
@@ -424,7 +424,7 @@ impl View for Replica {
         self.store.load().scan(after, limit)
     }
 
-    fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
+    fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
         self.store.load().sessions()
     }
 

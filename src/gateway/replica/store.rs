@@ -15,7 +15,7 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints,
-    LocatedConnection, Sessions, Waiters,
+    LocatedConnection, SessionLoad, Sessions, Waiters,
 };
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::delivery::Batch;
@@ -186,13 +186,17 @@ impl Store {
         )
     }
 
-    pub(super) fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
+    pub(super) fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
         let state = self.state.read();
         self.at_revision(
             state
                 .sessions
                 .iter()
-                .map(|(epoch, live)| (*epoch, Arc::clone(&live.session), live.connections))
+                .map(|(epoch, live)| SessionLoad {
+                    epoch: *epoch,
+                    session: Arc::clone(&live.session),
+                    connections: live.connections,
+                })
                 .collect(),
         )
     }

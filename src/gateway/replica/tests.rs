@@ -8,7 +8,7 @@ use switchboard_directory::{
     Policy, Reason, Register, Revision,
 };
 use switchboard_peer::WatchItem;
-use switchboard_push::view::{FreshnessError, View};
+use switchboard_push::view::{FreshnessError, SessionLoad, View};
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
 
 use super::Replica;
@@ -208,11 +208,7 @@ impl RandomDirectory {
             (self.directory.stats().connections, users),
             "{why}"
         );
-        let sessions: Vec<_> = self
-            .directory
-            .sessions()
-            .map(|l| (l.epoch, Arc::clone(l.session), l.connections))
-            .collect();
+        let sessions: Vec<_> = self.directory.sessions().map(SessionLoad::from).collect();
         assert_eq!(replica.sessions().value, sessions, "{why}");
     }
 }

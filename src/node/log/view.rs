@@ -12,8 +12,8 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections,
-    FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage, Reachability, Sessions, View,
-    Waiters,
+    FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage, Reachability, SessionLoad, Sessions,
+    View, Waiters,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -175,12 +175,9 @@ impl View for NodeView {
         }
     }
 
-    fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
+    fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
         let directory = self.state.read();
-        let value = directory
-            .sessions()
-            .map(|live| (live.epoch, Arc::clone(live.session), live.connections))
-            .collect();
+        let value = directory.sessions().map(SessionLoad::from).collect();
         AtRevision {
             value,
             revision: directory.revision(),

@@ -266,7 +266,7 @@ impl<V: View, L: Local> Router<V, L> {
                 .sessions()
                 .value
                 .iter()
-                .any(|(epoch, ..)| *epoch == id.epoch);
+                .any(|live| live.epoch == id.epoch);
             if has_session {
                 Interruption::Disconnected
             } else {

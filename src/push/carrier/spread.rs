@@ -5,13 +5,12 @@
 //! asks each session at most once for each start.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{AttachmentId, Epoch, Session};
+use switchboard_directory::{AttachmentId, Epoch};
 
-use crate::view::{Drains, View};
+use crate::view::{Drains, SessionLoad, View};
 
 /// Pause before each round, in which the moves of the former one finish.
 const ROUND_EVERY: Duration = Duration::from_secs(3);
@@ -44,13 +43,15 @@ impl Spread {
     fn round(
         &mut self,
         carrier: &str,
-        sessions: &[(Epoch, Arc<Session>, u64)],
+        sessions: &[SessionLoad],
         drains: &Drains,
     ) -> Vec<AttachmentId> {
         let gateways: Vec<Epoch> = sessions
             .iter()
-            .filter(|(_, of, _)| of.addresses.peer.is_some() && !drains.contains_key(&of.gateway))
-            .map(|(epoch, ..)| *epoch)
+            .filter(|live| {
+                live.session.addresses.peer.is_some() && !drains.contains_key(&live.session.gateway)
+            })
+            .map(|live| live.epoch)
             .collect();
         let Some(&newest) = gateways.iter().max() else {
             return Vec::new();
@@ -71,7 +72,7 @@ impl Spread {
         let attached = || {
             sessions
                 .iter()
-                .filter_map(|(epoch, session, _)| Some((*epoch, session.attachment.as_ref()?)))
+                .filter_map(|live| Some((live.epoch, live.session.attachment.as_ref()?)))
         };
         let own = || attached().filter(|(_, attachment)| *attachment.carrier == *carrier);
         let fair_share = attached().count().div_ceil(gateways.len());

@@ -26,7 +26,7 @@ use crate::named::Attempt;
 use crate::recovery::gateway_search::SearchResult;
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{BatchContext, GatewayBatch, Local, Router};
-use crate::view::{Endpoints, FormerConnection, LINEARIZE_MAX, View};
+use crate::view::{Endpoints, FormerConnection, LINEARIZE_MAX, SessionLoad, View};
 
 /// Largest number of moves of one client that a push follows.
 const MOVES_MAX: Limit = Limit::new("followed_moves", 4);
@@ -327,9 +327,9 @@ impl<V: View, L: Local> Router<V, L> {
     ) -> Result<Batch<Receipt>, PushRefused> {
         let sessions = self.view.sessions().value;
         // The same process may have a new session by now, so the name counts and not the epoch.
-        let Some((epoch, session, _)) = sessions
+        let Some(SessionLoad { epoch, session, .. }) = sessions
             .into_iter()
-            .find(|(_, session, _)| session.gateway == *gateway)
+            .find(|live| live.session.gateway == *gateway)
         else {
             unsettled.ended = Some(Arc::clone(gateway));
             return Ok(Batch::new());
@@ -434,7 +434,7 @@ impl<V: View, L: Local> Router<V, L> {
                 .sessions()
                 .value
                 .into_iter()
-                .find(|(epoch, ..)| *epoch == id.epoch);
+                .find(|live| live.epoch == id.epoch);
             let remembered = || {
                 self.view
                     .departed()
@@ -442,7 +442,7 @@ impl<V: View, L: Local> Router<V, L> {
                     .map(|former| former.gateway)
             };
             return Ok(session
-                .map(|(_, session, _)| Arc::clone(&session.gateway))
+                .map(|live| Arc::clone(&live.session.gateway))
                 .or_else(remembered));
         }
 

@@ -443,8 +443,8 @@ impl GatewaySearch {
     /// Live sessions, ordered by epoch, without those of custom gateways, which keep no messages.
     fn sessions(&self) -> Vec<(Epoch, Arc<Session>)> {
         let all = self.view.sessions().value.into_iter();
-        all.filter(|(_, session, _)| session.addresses.peer.is_some())
-            .map(|(epoch, session, _)| (epoch, session))
+        all.filter(|live| live.session.addresses.peer.is_some())
+            .map(|live| (live.epoch, live.session))
             .collect()
     }
 }

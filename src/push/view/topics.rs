@@ -92,11 +92,9 @@ impl TopicSessions {
         let AtRevision { value, revision } = view.sessions();
         let serving = value
             .into_iter()
-            .filter(|(_, session, _)| session.serves(scope::app_of(topic)));
+            .filter(|live| live.session.serves(scope::app_of(topic)));
         Self {
-            sessions: serving
-                .map(|(epoch, session, _)| (epoch, session))
-                .collect(),
+            sessions: serving.map(|live| (live.epoch, live.session)).collect(),
             revision,
             is_exact: false,
         }

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session};
+use switchboard_push::view::SessionLoad;
 use switchboard_runtime::{clock, random};
 
 use super::envelope::Envelope;
@@ -196,7 +197,11 @@ async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, 
     };
 
     let drains = view.drains();
-    let gateway = |(epoch, session, connections): (Epoch, Arc<Session>, u64)| {
+    let gateway = |SessionLoad {
+                       epoch,
+                       session,
+                       connections,
+                   }: SessionLoad| {
         let addresses = &session.addresses;
         let address = addresses
             .url

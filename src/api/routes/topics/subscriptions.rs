@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
-use switchboard_push::view::{LINEARIZE_MAX, LocatedConnection};
+use switchboard_push::view::{LINEARIZE_MAX, LocatedConnection, SessionLoad};
 use switchboard_wire::http::{Applied, ErrorCode, SubscribeAnswer, SubscribeRefused};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Subscribed, Who};
 
@@ -125,11 +125,11 @@ fn groups(
     let former = former.into_iter().filter_map(|(id, gateway)| {
         let is_its =
             |session: &Session| session.gateway == gateway && session.addresses.peer.is_some();
-        let (epoch, session, _) = view
+        let SessionLoad { epoch, session, .. } = view
             .sessions()
             .value
             .into_iter()
-            .find(|(_, session, _)| is_its(session))?;
+            .find(|live| is_its(&live.session))?;
         Some((id, epoch, session))
     });
 

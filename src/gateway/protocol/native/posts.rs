@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
-use switchboard_push::view::View;
+use switchboard_push::view::{SessionLoad, View};
 use switchboard_wire::http::ErrorCode;
 use switchboard_wire::peer::{ClientPost, GatewayAnswer, GatewayAsk, PostOutcome};
 
@@ -144,7 +144,7 @@ async fn forward(peers: &PeerContext, gateway: &str, post: ClientPost) -> Option
             .sessions()
             .value
             .into_iter()
-            .find(|(_, session, _)| *session.gateway == *gateway)
+            .find(|live| *live.session.gateway == *gateway)
     };
     if find().is_none() {
         // The replica may not show a new gateway yet.
@@ -155,7 +155,7 @@ async fn forward(peers: &PeerContext, gateway: &str, post: ClientPost) -> Option
             .ok()?;
     }
 
-    let Some((epoch, session, _)) = find() else {
+    let Some(SessionLoad { epoch, session, .. }) = find() else {
         return Some(PostOutcome::Gone);
     };
     match queries::ask(peers, epoch, &session, GatewayAsk::Post(post), ASK_WITHIN).await? {

@@ -33,7 +33,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial};
-use switchboard_push::view::{Need, TopicSessions, View};
+use switchboard_push::view::{Need, SessionLoad, TopicSessions, View};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::random;
 use switchboard_wire::client::ResumeFrom;
@@ -497,8 +497,8 @@ async fn send(context: &PeerContext, report: LateBroadcastReport) {
         let sessions = context.replica.sessions().value;
         let found = sessions
             .into_iter()
-            .find(|(_, session, _)| session.gateway == onward.gateway);
-        if let Some((epoch, session, _)) = found
+            .find(|live| live.session.gateway == onward.gateway);
+        if let Some(SessionLoad { epoch, session, .. }) = found
             && queries::ask(context, epoch, &session, ask.clone(), deadline.left())
                 .await
                 .is_some()

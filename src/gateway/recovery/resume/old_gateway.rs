@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, Session};
-use switchboard_push::view::View;
+use switchboard_push::view::{SessionLoad, View};
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random;
@@ -52,7 +52,8 @@ impl OldGateway {
     /// Finds the gateway with this name. A custom gateway issues no resume tokens.
     pub(super) fn named(context: &PeerContext, name: &str) -> Option<Self> {
         let mut sessions = context.replica.sessions().value.into_iter();
-        let (epoch, session, _) = sessions.find(|(_, session, _)| *session.gateway == *name)?;
+        let SessionLoad { epoch, session, .. } =
+            sessions.find(|live| *live.session.gateway == *name)?;
         (session.addresses.peer.is_some() || context.lease.epoch() == Some(epoch))
             .then_some(Self { epoch, session })
     }
