@@ -20,10 +20,11 @@ use switchboard_wire::peer::TargetStatus;
 
 use crate::delivery::{Attempt, Outcome};
 use crate::health::PartHealth;
-use crate::rules::{Push, Receiver};
+use crate::receiver::Receiver;
+use crate::rules::Push;
 
 /// Longest wait for an answer. A push waits 2 s for its connections, and up to 5 s for a read.
-const WITHIN: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum silence of a watch, which sends something every 10 s.
 const IDLE: Duration = Duration::from_secs(20);
@@ -67,8 +68,42 @@ pub struct ClusterState {
     pub revision: u64,
 }
 
+/// Reason why an API does not serve the bridge now.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    /// The request got no answer.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    /// The API, or a proxy before it, answered with an error.
+    #[error("{message}")]
+    Refused {
+        /// Status of the answer.
+        status: StatusCode,
+        /// Message in the answer, or else a sentence about its status.
+        message: String,
+    },
+    /// The key lacks this role.
+    #[error("it needs a key with the role {0}")]
+    MissingRole(&'static str),
+    /// The answer is that of another program.
+    #[error("it is no API of Switchboard")]
+    NotSwitchboard(#[source] serde_json::Error),
+    /// The process knows no id or no revision of its cluster.
+    #[error("it does not know its cluster yet")]
+    ClusterUnknown,
+}
+
+impl ApiError {
+    fn refused(answer: &Response) -> Self {
+        Self::Refused {
+            status: answer.status,
+            message: problem(answer.status, &answer.body),
+        }
+    }
+}
+
 /// Reason why there is no watch.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum WatchError {
     /// Changes after the mark are no longer retained, or are those of another cluster.
     Compacted {
@@ -76,7 +111,7 @@ pub enum WatchError {
         oldest: u64,
     },
     /// A later attempt may succeed.
-    Unavailable(String),
+    Unavailable(ApiError),
 }
 
 /// Filters of a watch, as parameters of its URL.
@@ -113,6 +148,7 @@ impl Api {
     /// If there is none.
     pub fn new(targets: Vec<ApiTarget>, health: PartHealth) -> Self {
         assert!(!targets.is_empty(), "a bridge has an API");
+
         let client = Client::new().limit_attempts(PeerKind::Process);
         Self {
             client,
@@ -136,51 +172,48 @@ impl Api {
 
     /// Checks from time to time whether the API in use is ready and gives the key these roles, also
     /// without messages.
-    pub async fn keep_checking(&self, roles: &[&str]) {
+    pub async fn keep_checking(&self, roles: &[&'static str]) {
         loop {
             let (turn, target) = self.target();
             match self.check(target, roles).await {
                 Ok(()) => self.health.works(),
-                Err(problem) => self.avoid(turn, &problem),
+                Err(error) => self.avoid(turn, &error.to_string()),
             }
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 
-    async fn check(&self, target: &ApiTarget, roles: &[&str]) -> Result<(), String> {
-        let get = async |path: &str| {
-            let url = format!("{}{path}", target.url);
-            let asked = self.client.request(
-                Method::GET,
-                &url,
-                target.headers.clone(),
-                Bytes::new(),
-                WITHIN,
-            );
-            asked.await.map_err(|error| error.to_string())
-        };
-        let ready = get("/readyz").await?;
+    async fn get(&self, target: &ApiTarget, path: &str) -> Result<Response, ClientError> {
+        let url = format!("{}{path}", target.url);
+        let headers = target.headers.clone();
+        self.client
+            .request(Method::GET, &url, headers, Bytes::new(), ANSWER_TIMEOUT)
+            .await
+    }
+
+    async fn check(&self, target: &ApiTarget, roles: &[&'static str]) -> Result<(), ApiError> {
+        let ready = self.get(target, "/readyz").await?;
         if !ready.status.is_success() {
-            return Err(problem(ready.status, &ready.body));
+            return Err(ApiError::refused(&ready));
         }
-        let access = get("/v1/access").await?;
+
+        let access = self.get(target, "/v1/access").await?;
         if access.status == StatusCode::UNAUTHORIZED
             && serde_json::from_slice::<ErrorBody>(&access.body).is_ok()
         {
-            return Err(problem(access.status, &access.body));
+            return Err(ApiError::refused(&access));
         }
+
         // An older API, or a proxy, may not have the route.
         let access: Value = serde_json::from_slice(&access.body).unwrap_or_default();
         let lacks = |role: &str| match access["key"]["roles"].as_array() {
             Some(given) => !given.iter().any(|given| given == role || given == "admin"),
             None => access["keys"] == "required",
         };
-        roles
-            .iter()
-            .find(|role| lacks(role))
-            .map_or(Ok(()), |role| {
-                Err(format!("it needs a key with the role {role}"))
-            })
+        match roles.iter().find(|role| lacks(role)) {
+            Some(role) => Err(ApiError::MissingRole(role)),
+            None => Ok(()),
+        }
     }
 
     /// Attempts to push a message. Concurrent attempts may share a request.
@@ -195,6 +228,7 @@ impl Api {
             Route::Alone(place) => place.hold(self.post(&push)).await,
             Route::Gathered(reply) => reply,
         };
+
         let attempt = match answer {
             Ok(gathering::Response {
                 status,
@@ -214,6 +248,7 @@ impl Api {
             }
             Err(missing) => Attempt::Unavailable(missing.why),
         };
+
         match &attempt {
             Attempt::Unavailable(problem) => {
                 self.avoid(
@@ -234,9 +269,13 @@ impl Api {
         let mut headers = target.json_headers();
         headers.insert(HeaderName::from_static("idempotency-key"), key);
 
-        let answer = self
-            .client
-            .request(Method::POST, &url, headers, push.body.clone(), WITHIN);
+        let answer = self.client.request(
+            Method::POST,
+            &url,
+            headers,
+            push.body.clone(),
+            ANSWER_TIMEOUT,
+        );
         reply(turn, answer.await)
     }
 
@@ -247,9 +286,14 @@ impl Api {
         let mut headers = target.json_headers();
         headers.insert(ACCEPT, BATCH_ACCEPT);
 
-        let request = self
-            .client
-            .request_stream(Method::POST, &url, headers, body, WITHIN, WITHIN);
+        let request = self.client.request_stream(
+            Method::POST,
+            &url,
+            headers,
+            body,
+            ANSWER_TIMEOUT,
+            ANSWER_TIMEOUT,
+        );
         let answer = async {
             let mut stream = request.await?;
             if !stream.status.is_success() {
@@ -272,27 +316,17 @@ impl Api {
     ///
     /// # Errors
     /// When the API does not know them now.
-    pub async fn cluster(&self) -> Result<ClusterState, String> {
+    pub async fn cluster(&self) -> Result<ClusterState, ApiError> {
         let (turn, target) = self.target();
-        let url = format!("{}/v1/info", target.url);
-        let answer = self
-            .client
-            .request(
-                Method::GET,
-                &url,
-                target.headers.clone(),
-                Bytes::new(),
-                WITHIN,
-            )
-            .await;
-        let state = match answer {
+        let state = match self.get(target, "/v1/info").await {
             Ok(answer) if answer.status.is_success() => cluster_state(&answer),
-            Ok(answer) => Err(problem(answer.status, &answer.body)),
-            Err(error) => Err(error.to_string()),
+            Ok(answer) => Err(ApiError::refused(&answer)),
+            Err(error) => Err(error.into()),
         };
+
         match &state {
             Ok(_) => self.health.works(),
-            Err(problem) => self.avoid(turn, problem),
+            Err(error) => self.avoid(turn, &error.to_string()),
         }
         state
     }
@@ -310,20 +344,26 @@ impl Api {
         let mut headers = target.headers.clone();
         headers.insert(ACCEPT, HeaderValue::from_static("application/x-ndjson"));
         let url = format!("{}{}", target.url, filter.path(after));
-        let refused = match self.client.stream(&url, headers, WITHIN, IDLE).await {
+
+        let refused = match self
+            .client
+            .stream(&url, headers, ANSWER_TIMEOUT, IDLE)
+            .await
+        {
             Ok(stream) if stream.status.is_success() => return Ok(stream),
             Ok(stream) => stream.refusal().await,
             Err(error) => Err(error),
         };
-        let why = match refused {
+
+        let error = match refused {
             Ok(answer) => match oldest_revision(&answer) {
                 Some(oldest) => return Err(WatchError::Compacted { oldest }),
-                None => problem(answer.status, &answer.body),
+                None => ApiError::refused(&answer),
             },
-            Err(error) => error.to_string(),
+            Err(error) => error.into(),
         };
-        self.avoid(turn, &why);
-        Err(WatchError::Unavailable(why))
+        self.avoid(turn, &error.to_string());
+        Err(WatchError::Unavailable(error))
     }
 }
 
@@ -359,26 +399,25 @@ fn item(push: &Push) -> Option<Item<'_>> {
     })
 }
 
-fn cluster_state(answer: &Response) -> Result<ClusterState, String> {
-    let info: Info = serde_json::from_slice(&answer.body)
-        .map_err(|_| String::from("it is no API of Switchboard"))?;
+fn cluster_state(answer: &Response) -> Result<ClusterState, ApiError> {
+    let info: Info = serde_json::from_slice(&answer.body).map_err(ApiError::NotSwitchboard)?;
     let revision = answer
         .headers
         .get("x-revision")
         .and_then(|revision| revision.to_str().ok()?.parse().ok());
+
     match (info.cluster_id, revision) {
         (Some(id), Some(revision)) if revision > 0 => Ok(ClusterState { id, revision }),
-        _ => Err(String::from("it does not know its cluster yet")),
+        _ => Err(ApiError::ClusterUnknown),
     }
 }
 
 fn oldest_revision(answer: &Response) -> Option<u64> {
     let body: ErrorBody = serde_json::from_slice(&answer.body).ok()?;
-    let is_compacted = body.error.code == ErrorCode::Compacted;
-    body.more
-        .get("oldest_revision")
-        .filter(|_| is_compacted)?
-        .as_u64()
+    if body.error.code != ErrorCode::Compacted {
+        return None;
+    }
+    body.more.get("oldest_revision")?.as_u64()
 }
 
 /// Text of a refusal.
@@ -397,6 +436,7 @@ fn attempt(answer: &Response) -> Attempt {
             Err(error) => Attempt::Unavailable(format!("it is no API of Switchboard ({error})")),
         };
     }
+
     let why = problem(answer.status, &answer.body);
     let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
         // A proxy can have a limit of its own.
@@ -407,6 +447,7 @@ fn attempt(answer: &Response) -> Attempt {
             Attempt::Unavailable(why)
         };
     };
+
     match error.code {
         ErrorCode::Offline => Attempt::Done(Outcome::Offline),
         ErrorCode::BadRequest | ErrorCode::TooLarge | ErrorCode::Conflict => Attempt::Refused(why),
@@ -419,11 +460,10 @@ fn attempt(answer: &Response) -> Attempt {
 /// Meaning of the answer of goim's routes.
 fn goim_attempt(answer: &Response) -> Attempt {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let (why, data) = (
-        format!("code {} {}", body["code"], body["message"]),
-        &body["data"],
-    );
+    let why = format!("code {} {}", body["code"], body["message"]);
+    let data = &body["data"];
     let count = |name: &str| data[name].as_u64().unwrap_or(0);
+
     match answer.status {
         StatusCode::BAD_REQUEST => Attempt::Refused(why),
         status if !status.is_success() => attempt(answer),
@@ -453,6 +493,7 @@ fn attempt_of(pushed: &PushAnswer) -> Attempt {
             {
                 return Attempt::Refused(String::from("the client rejects this message"));
             }
+
             let statuses = pushed
                 .results
                 .iter()

@@ -1,7 +1,7 @@
 //! Changes of the directory for a log of a broker, so that a restart neither loses nor repeats any.
 //!
 //! The log holds its position, the mark after which the next change follows, and stores it together
-//! with the changes. Whoever begins to write reads the position first, and watches from there. If
+//! with the changes. Each new writer reads the position first, and watches from there. If
 //! the directory no longer has these changes, or is another one, the log gets a `gap`.
 
 use std::collections::BTreeMap;
@@ -15,11 +15,12 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_runtime::clock;
-use switchboard_runtime::net::http::ResponseStream;
+use switchboard_runtime::net::http::{ClientError, ResponseStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Api, WatchError, WatchFilter};
+use crate::api::{Api, ApiError, WatchError, WatchFilter};
 use crate::backoff::Backoff;
+use crate::error::{BrokerError, InvalidPosition};
 use crate::health::PartHealth;
 
 /// Maximum changes that are stored at once.
@@ -41,12 +42,12 @@ impl std::fmt::Display for Position {
 }
 
 impl FromStr for Position {
-    type Err = String;
+    type Err = InvalidPosition;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidPosition> {
         let (cluster, mark) = text
             .split_once(' ')
-            .ok_or_else(|| format!("{text:?} is no position in changes"))?;
+            .ok_or_else(|| InvalidPosition(text.to_owned()))?;
         Ok(Self {
             cluster: cluster.to_owned(),
             mark: mark.to_owned(),
@@ -54,13 +55,22 @@ impl FromStr for Position {
     }
 }
 
+/// Fields that identify a change within its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
+pub struct ChangeId {
+    /// Revision of the directory.
+    pub revision: u64,
+    /// Number within the revision.
+    pub n: u32,
+}
+
 /// Change of the directory, or a gap.
 #[derive(Debug, Clone)]
 pub struct Change {
     /// JSON object.
     pub json: Bytes,
-    /// Unique within a cluster: revision, and number within it.
-    pub identity: (u64, u32),
+    /// All zero for a gap.
+    pub id: ChangeId,
     /// User, topic or gateway that the change is about. Changes with equal subjects stay in order.
     pub subject: Option<String>,
 }
@@ -104,11 +114,12 @@ impl Change {
             "cluster": now.cluster,
             "at": clock::rfc3339(clock::wall_ms()),
         });
+
         tracing::warn!(%after, %now, reason, "changes are missing; readers have to read the current state");
         counter!("switchboard_bridge_gaps_total").increment(1);
         Self {
             json: gap.to_string().into(),
-            identity: (0, 0),
+            id: ChangeId { revision: 0, n: 0 },
             subject: None,
         }
     }
@@ -117,7 +128,7 @@ impl Change {
 /// Log of a broker that holds changes and its position in them.
 pub trait ChangeLog: Send {
     /// Reads the position; `None` if the log is new.
-    fn position(&mut self) -> impl Future<Output = Result<Option<Position>, String>> + Send;
+    fn position(&mut self) -> impl Future<Output = Result<Option<Position>, BrokerError>> + Send;
 
     /// Whether the log had entries when it was found without a position.
     fn has_entries(&self) -> bool;
@@ -127,7 +138,7 @@ pub trait ChangeLog: Send {
         &mut self,
         changes: &[Change],
         position: &Position,
-    ) -> impl Future<Output = Result<(), String>> + Send;
+    ) -> impl Future<Output = Result<(), BrokerError>> + Send;
 }
 
 /// Changes to copy, and their beginning in a new log.
@@ -154,16 +165,29 @@ pub async fn copy(
         health,
         last: None,
     };
+
     let mut backoff = Backoff::default();
     while !stop.is_cancelled() {
-        match copier.follow(&stop, &mut backoff).await {
-            Ok(()) => {}
-            Err(problem) => copier.health.fails(&problem),
+        if let Err(error) = copier.follow(&stop, &mut backoff).await {
+            copier.health.fails(&error.to_string());
         }
         if stop.run_until_cancelled(backoff.pause()).await.is_none() {
             return;
         }
     }
+}
+
+/// Reason why the copy of changes has to begin again.
+#[derive(Debug, thiserror::Error)]
+enum CopyError {
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    BrokenWatch(#[from] ClientError),
+    #[error("a change can't be read: {0}")]
+    UnreadableChange(#[from] serde_json::Error),
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
 }
 
 struct Copier<'a, L> {
@@ -181,11 +205,11 @@ impl<L: ChangeLog> Copier<'_, L> {
         &mut self,
         stop: &CancellationToken,
         backoff: &mut Backoff,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let mut position = self.begin().await?;
         let mut stream = match self.api.watch(&self.request.filter, &position.mark).await {
             Ok(stream) => stream,
-            Err(WatchError::Unavailable(why)) => return Err(why),
+            Err(WatchError::Unavailable(error)) => return Err(error.into()),
             Err(WatchError::Compacted { oldest }) => {
                 let now = Position {
                     mark: oldest.to_string(),
@@ -197,9 +221,10 @@ impl<L: ChangeLog> Copier<'_, L> {
             }
         };
         self.health.works();
+
         // Storing is never cancelled in the middle.
         while let Some(batch) = stop.run_until_cancelled(batch(&mut stream)).await {
-            let Some((changes, mark)) = batch? else {
+            let Some(Batch { changes, mark }) = batch? else {
                 return Ok(());
             };
             if mark != position.mark || !changes.is_empty() {
@@ -212,12 +237,13 @@ impl<L: ChangeLog> Copier<'_, L> {
     }
 
     /// Position from which to go on in the present cluster.
-    async fn begin(&mut self) -> Result<Position, String> {
+    async fn begin(&mut self) -> Result<Position, CopyError> {
         let cluster = self.api.cluster().await?;
         let now = Position {
             mark: cluster.revision.to_string(),
             cluster: cluster.id,
         };
+
         let stored = self.log.position().await?;
         let (position, gap) = match stored.clone().or_else(|| self.last.clone()) {
             Some(position) if position.cluster == now.cluster => (position, None),
@@ -227,31 +253,26 @@ impl<L: ChangeLog> Copier<'_, L> {
             }
             // Kafka deletes the offsets of a group that has been idle for a week.
             None if self.log.has_entries() && self.request.from.is_none() => {
-                let gap = Change::gap(
-                    &Position {
-                        mark: String::new(),
-                        ..now.clone()
-                    },
-                    &now,
-                    "position_lost",
-                );
+                let lost = Position {
+                    mark: String::new(),
+                    ..now.clone()
+                };
+                let gap = Change::gap(&lost, &now, "position_lost");
                 (now, Some(gap))
             }
-            None => (
-                Position {
-                    mark: self.request.from.clone().unwrap_or(now.mark),
-                    ..now
-                },
-                None,
-            ),
+            None => {
+                let mark = self.request.from.clone().unwrap_or(now.mark);
+                (Position { mark, ..now }, None)
+            }
         };
+
         if stored.as_ref() != Some(&position) {
             self.store(gap.as_slice(), &position).await?;
         }
         Ok(position)
     }
 
-    async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), String> {
+    async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), CopyError> {
         self.log.store(changes, position).await?;
         self.last = Some(position.clone());
         counter!("switchboard_bridge_changes_total").increment(changes.len() as u64);
@@ -259,17 +280,24 @@ impl<L: ChangeLog> Copier<'_, L> {
     }
 }
 
-/// Next changes of a watch, with the mark after them; `None` after the last. Cancel-safe: nothing
-/// is waited for after the first line.
-async fn batch(stream: &mut ResponseStream) -> Result<Option<(Vec<Change>, String)>, String> {
+/// Changes with the mark after them.
+struct Batch {
+    changes: Vec<Change>,
+    mark: String,
+}
+
+/// Next changes of a watch; `None` after the last. Cancel-safe: nothing is waited for after the
+/// first line.
+async fn batch(stream: &mut ResponseStream) -> Result<Option<Batch>, CopyError> {
     let mut changes = Vec::new();
     let mut mark = None;
     let mut next = loop {
-        match stream.line().await.map_err(|error| error.to_string())? {
+        match stream.line().await? {
             Some(line) if line.is_empty() => {}
             line => break line,
         }
     };
+
     while let Some(line) = next {
         if !line.is_empty() {
             mark = Some(read(line, &mut changes)?);
@@ -281,13 +309,11 @@ async fn batch(stream: &mut ResponseStream) -> Result<Option<(Vec<Change>, Strin
             None
         };
     }
-    Ok(mark.map(|mark| (changes, mark)))
+    Ok(mark.map(|mark| Batch { changes, mark }))
 }
 
 /// Reads a line of a watch, and returns the mark after it.
-fn read(json: Bytes, changes: &mut Vec<Change>) -> Result<String, String> {
-    let line: Line = serde_json::from_slice(&json)
-        .map_err(|error| format!("a change can't be read: {error}"))?;
+fn read(json: Bytes, changes: &mut Vec<Change>) -> Result<String, CopyError> {
     let Line {
         revision,
         n,
@@ -295,15 +321,17 @@ fn read(json: Bytes, changes: &mut Vec<Change>) -> Result<String, String> {
         user,
         topic,
         gateway,
-    } = line;
+    } = serde_json::from_slice(&json)?;
+    // A line without a number only reports progress.
     let Some(n) = n else {
         return Ok(mark.unwrap_or_else(|| revision.to_string()));
     };
+
     let mark = mark.unwrap_or_else(|| format!("{revision}.{n}"));
     let subject = user.or(topic).or(gateway);
     changes.push(Change {
         json,
-        identity: (revision, n),
+        id: ChangeId { revision, n },
         subject,
     });
     Ok(mark)
@@ -333,7 +361,7 @@ mod tests {
         );
         let identities: Vec<_> = changes
             .iter()
-            .map(|change| (change.identity, change.subject.as_deref()))
+            .map(|Change { id, subject, .. }| ((id.revision, id.n), subject.as_deref()))
             .collect();
         assert_eq!(identities, [((9, 1), Some("ann")), ((8, 0), Some("bob"))]);
         let fields = changes[1].fields();

@@ -19,9 +19,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::backoff::Backoff;
+use crate::error::DeadLetterError;
 use crate::health::Health;
 use crate::message::Message;
-use crate::rules::{Push, Receiver, Rules};
+use crate::receiver::Receiver;
+use crate::rules::{Push, Rules};
 use crate::slow_topics::SlowTopics;
 
 /// Pushes in flight in each of the [`Lanes`] of one source. More would only queue in the API.
@@ -98,19 +100,27 @@ pub struct DeadLetter {
 pub type PushFn = Arc<dyn Fn(Push) -> BoxFuture<'static, Attempt> + Send + Sync>;
 
 /// Function that stores a dead letter.
-pub type BuryFn = Arc<dyn Fn(DeadLetter) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type DeadLetterFn =
+    Arc<dyn Fn(DeadLetter) -> BoxFuture<'static, Result<(), DeadLetterError>> + Send + Sync>;
+
+/// Limits of the log lines about dead letters.
+#[derive(Debug, Default)]
+pub struct DeadLetterLogs {
+    undelivered: LogThrottle,
+    unstored: LogThrottle,
+}
 
 /// Way of messages out of the bridge.
 #[derive(Clone)]
-pub struct Outlet {
+pub struct Sink {
     /// Rules for receivers and payloads.
     pub rules: Arc<Rules>,
     /// Pushes a message.
     pub push: PushFn,
     /// Stores a dead letter. Without this function the log names it.
-    pub bury: Option<BuryFn>,
-    /// Limit the log lines about dead letters, and about those that can't be stored.
-    pub burials: Arc<[LogThrottle; 2]>,
+    pub store_dead_letter: Option<DeadLetterFn>,
+    /// Limits of the log lines about dead letters.
+    pub logs: Arc<DeadLetterLogs>,
     /// Readiness of the bridge.
     pub health: Health,
 }
@@ -185,29 +195,29 @@ enum Progress {
         outcome: Result<Outcome, Undeliverable>,
         began: Instant,
     },
-    Buried(u64),
+    DeadLettered(u64),
 }
 
-/// Outlet with separate limits, so that slow clients, retries and dead letters delay no new push.
+/// Sink with separate limits, so that slow clients, retries and dead letters delay no new push.
 struct Lanes {
-    outlet: Outlet,
+    sink: Sink,
     first: Semaphore,
     slow: Semaphore,
     retries: Semaphore,
-    burials: Semaphore,
+    dead_letters: Semaphore,
 }
 
 impl<R> Deliveries<R> {
     /// Creates the deliveries of a source.
-    pub fn new(outlet: Outlet, limits: DeliveryLimits) -> Self {
-        let [first, retries, burials] = [PARALLEL; 3].map(Semaphore::new);
+    pub fn new(sink: Sink, limits: DeliveryLimits) -> Self {
         let lanes = Arc::new(Lanes {
-            outlet,
-            first,
+            sink,
+            first: Semaphore::new(PARALLEL),
             slow: Semaphore::new(SLOW_MAX),
-            retries,
-            burials,
+            retries: Semaphore::new(PARALLEL),
+            dead_letters: Semaphore::new(PARALLEL),
         });
+
         Self {
             lanes,
             limits,
@@ -240,12 +250,13 @@ impl<R> Deliveries<R> {
 
     /// Adds a message behind all others to its receivers.
     pub fn add(&mut self, message: impl Into<Arc<Message>>, receipt: R) {
-        let (message, number) = (message.into(), self.next);
-        let pushes = self.lanes.outlet.rules.pushes(&message);
+        let message = message.into();
+        let number = self.next;
+        let pushes = self.lanes.sink.rules.pushes(&message);
+
         // All pushes of a message share their body.
-        let (parts, body) = pushes
-            .as_ref()
-            .map_or((1, 0), |pushes| (pushes.len(), pushes[0].body.len()));
+        let parts = pushes.as_ref().map_or(1, Vec::len);
+        let body = pushes.as_ref().map_or(0, |pushes| pushes[0].body.len());
         let bytes = message.size() + body;
         self.open.insert(
             number,
@@ -257,8 +268,10 @@ impl<R> Deliveries<R> {
                 since: Instant::now(),
             },
         );
-        (self.next, self.bytes) = (number + 1, self.bytes + bytes);
+        self.next = number + 1;
+        self.bytes += bytes;
         gauge!("switchboard_bridge_waiting").increment(1);
+
         match pushes {
             Ok(pushes) => {
                 for push in pushes {
@@ -270,7 +283,7 @@ impl<R> Deliveries<R> {
                     self.queue.push(waiting.push.receiver.clone(), waiting);
                 }
             }
-            Err(reason) => self.bury(number, reason),
+            Err(error) => self.store_dead_letter(number, error.to_string()),
         }
         self.start();
     }
@@ -309,14 +322,14 @@ impl<R> Deliveries<R> {
         }
     }
 
-    fn bury(&mut self, number: u64, reason: String) {
-        let (lanes, message) = (
-            Arc::clone(&self.lanes),
-            Arc::clone(&self.open[&number].message),
-        );
+    fn store_dead_letter(&mut self, number: u64, reason: String) {
+        let lanes = Arc::clone(&self.lanes);
+        let message = Arc::clone(&self.open[&number].message);
         self.tasks.spawn(async move {
-            lanes.bury(DeadLetter { message, reason }).await;
-            Progress::Buried(number)
+            lanes
+                .store_dead_letter(DeadLetter { message, reason })
+                .await;
+            Progress::DeadLettered(number)
         });
     }
 
@@ -330,10 +343,10 @@ impl<R> Deliveries<R> {
             let Some(progress) = self.tasks.join_next().await else {
                 return std::future::pending().await;
             };
-            let (number, outcome) = match progress
-                .expect("deliveries are only aborted with their source")
-            {
-                Progress::Buried(number) => (number, Ok(Outcome::Dead)),
+            let progress = progress.expect("deliveries are only aborted with their source");
+
+            let (number, outcome) = match progress {
+                Progress::DeadLettered(number) => (number, Ok(Outcome::Dead)),
                 Progress::Pushed {
                     number,
                     receiver,
@@ -353,10 +366,14 @@ impl<R> Deliveries<R> {
                     (number, outcome)
                 }
             };
-            match outcome.map(|outcome| self.complete(number, outcome)) {
-                Ok(Some(receipt)) => return receipt,
-                Ok(None) => {}
-                Err(reason) => self.bury(number, reason),
+
+            match outcome {
+                Ok(outcome) => {
+                    if let Some(receipt) = self.complete(number, outcome) {
+                        return receipt;
+                    }
+                }
+                Err(reason) => self.store_dead_letter(number, reason),
             }
         }
     }
@@ -369,6 +386,7 @@ impl<R> Deliveries<R> {
         if open.parts > 0 {
             return None;
         }
+
         let OpenMessage {
             receipt,
             bytes,
@@ -399,9 +417,9 @@ impl Lanes {
         let mut backoff = Backoff::default();
         let mut unreached = None;
         let mut permit = None;
-        let mut _obstacle;
+        let mut _retrying;
         loop {
-            _obstacle = match attempt {
+            _retrying = match attempt {
                 Attempt::Done(outcome) => return Ok(outcome),
                 Attempt::Refused(why) => return Err(Undeliverable::Refused(why)),
                 Attempt::Unreached(why) => {
@@ -413,7 +431,7 @@ impl Lanes {
                     None
                 }
                 // A retry keeps its place, which limits the attempts during an outage.
-                Attempt::Unavailable(why) => Some(self.outlet.health.obstacle("pushes wait", why)),
+                Attempt::Unavailable(why) => Some(self.sink.health.retrying("pushes wait", why)),
             };
 
             counter!("switchboard_bridge_retries_total").increment(1);
@@ -421,13 +439,13 @@ impl Lanes {
             if permit.is_none() {
                 permit = self.retries.acquire().await.ok();
             }
-            attempt = (self.outlet.push)(push.clone()).await;
+            attempt = (self.sink.push)(push.clone()).await;
         }
     }
 
     async fn first_attempt(&self, push: Push) -> Attempt {
         let permit = self.first.acquire().await;
-        let mut attempt = (self.outlet.push)(push);
+        let mut attempt = (self.sink.push)(push);
         let room = async {
             tokio::time::sleep(SLOW_AFTER).await;
             self.slow.acquire().await
@@ -455,29 +473,31 @@ impl Lanes {
     }
 
     /// Stores a dead letter, however long that takes.
-    async fn bury(&self, letter: DeadLetter) {
-        let (
-            DeadLetter { message, reason },
-            Outlet {
-                bury,
-                burials,
-                health,
-                ..
-            },
-        ) = (&letter, &self.outlet);
-        if let Some(bury) = bury {
-            let (_permit, mut backoff, mut _obstacle) =
-                (self.burials.acquire().await, Backoff::default(), None);
-            while let Err(error) = bury(letter.clone()).await {
-                if burials[1].is_due() {
+    async fn store_dead_letter(&self, letter: DeadLetter) {
+        let DeadLetter { message, reason } = &letter;
+        let Sink {
+            store_dead_letter,
+            logs,
+            health,
+            ..
+        } = &self.sink;
+
+        if let Some(store_dead_letter) = store_dead_letter {
+            let _permit = self.dead_letters.acquire().await;
+            let mut backoff = Backoff::default();
+            let mut _retrying = None;
+            while let Err(error) = store_dead_letter(letter.clone()).await {
+                let error = error.to_string();
+                if logs.unstored.is_due() {
                     tracing::error!(%message, reason, error, "a dead letter can't be stored; the bridge tries again");
                 }
-                _obstacle = Some(health.obstacle("dead letters can't be stored", error));
+                _retrying = Some(health.retrying("dead letters can't be stored", error));
                 backoff.pause().await;
             }
         }
-        if burials[0].is_due() {
-            tracing::warn!(%message, reason, stored = bury.is_some(), "a message can't be delivered");
+
+        if logs.undelivered.is_due() {
+            tracing::warn!(%message, reason, stored = store_dead_letter.is_some(), "a message can't be delivered");
         }
     }
 }

@@ -7,40 +7,64 @@ use rmpv::Value as Packed;
 use serde_json::{Value, json};
 use switchboard_client::apis::encoded;
 
-use crate::rules::Receiver;
+use crate::receiver::{Destination, Receiver, Requests};
 
 /// Maximum nesting of MessagePack, as its decoder counts: two for each array or map.
 const DEPTH_MAX: usize = 256;
 
+/// Reason why bytes are no packet of socket.io's emitter.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SocketIoError {
+    #[error(transparent)]
+    Decode(#[from] rmpv::decode::Error),
+    #[error("a text is no UTF-8")]
+    InvalidText,
+    #[error("it has an extension type, such as a Date; send it as a text")]
+    Extension,
+    #[error("it has no event")]
+    NoEvent,
+}
+
+/// Reason why a record of goim can't be pushed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GoimError {
+    #[error("it is no PushMsg of goim: {0}")]
+    Decode(#[from] prost::DecodeError),
+    #[error("it is a PushMsg of goim without keys, or without a room such as live://1000")]
+    NoReceiver,
+}
+
 /// Packet of socket.io's emitter as an object with `event`, `data`, `rooms`, `except` and
 /// `namespace`.
-pub(crate) fn socket_io(mut bytes: &[u8]) -> Result<Value, String> {
-    let odd = |why: &str| format!("it is no packet of socket.io's emitter: {why}");
-    let packed = rmpv::decode::read_value_with_max_depth(&mut bytes, DEPTH_MAX)
-        .map_err(|error| odd(&error.to_string()))?;
-    let envelope = unpacked(packed).map_err(odd)?;
-    let (packet, options) = (&envelope[1], &envelope[2]);
+pub(crate) fn socket_io(mut bytes: &[u8]) -> Result<Value, SocketIoError> {
+    let packed = rmpv::decode::read_value_with_max_depth(&mut bytes, DEPTH_MAX)?;
+    let envelope = unpacked(packed)?;
+    let packet = &envelope[1];
+    let options = &envelope[2];
+
     let (event, data) = match packet["data"].as_array().map(Vec::as_slice) {
         Some([event]) => (event, Value::Null),
         Some([event, data]) => (event, data.clone()),
         Some([event, data @ ..]) => (event, json!(data)),
-        _ => return Err(odd("it has no event")),
+        _ => return Err(SocketIoError::NoEvent),
     };
-    let (rooms, except) = (&options["rooms"], &options["except"]);
-    Ok(
-        json!({ "event": event, "data": data, "rooms": rooms, "except": except, "namespace": packet["nsp"] }),
-    )
+
+    Ok(json!({
+        "event": event,
+        "data": data,
+        "rooms": options["rooms"],
+        "except": options["except"],
+        "namespace": packet["nsp"],
+    }))
 }
 
-fn unpacked(value: Packed) -> Result<Value, &'static str> {
-    let text = |text: rmpv::Utf8String| text.into_str().ok_or("a text is no UTF-8");
+fn unpacked(value: Packed) -> Result<Value, SocketIoError> {
+    let text = |text: rmpv::Utf8String| text.into_str().ok_or(SocketIoError::InvalidText);
     Ok(match value {
-        // The extension 0 is JavaScript's `undefined` in some versions of the encoder.
         Packed::Nil => Value::Null,
+        // The extension 0 is JavaScript's `undefined` in some versions of the encoder.
         Packed::Ext(0, bytes) if bytes == [0] => Value::Null,
-        Packed::Ext(..) => {
-            return Err("it has an extension type, such as a Date; send it as a text");
-        }
+        Packed::Ext(..) => return Err(SocketIoError::Extension),
         Packed::Boolean(value) => json!(value),
         Packed::Integer(value) => value
             .as_i64()
@@ -55,7 +79,8 @@ fn unpacked(value: Packed) -> Result<Value, &'static str> {
                 Packed::String(name) => Ok((text(name)?, unpacked(value)?)),
                 other => Ok((other.to_string(), unpacked(value)?)),
             };
-            Value::Object(pairs.into_iter().map(pair).collect::<Result<_, &str>>()?)
+            let fields: Result<_, SocketIoError> = pairs.into_iter().map(pair).collect();
+            Value::Object(fields?)
         }
     })
 }
@@ -78,54 +103,43 @@ struct GoimRecord {
     message: Vec<u8>,
 }
 
-/// Record of goim as requests to its HTTP routes.
-pub(crate) struct GoimPushes {
-    /// Receivers, each with the path of its request.
-    pub(crate) paths: Vec<(Receiver, String)>,
-    pub(crate) body: Vec<u8>,
-}
-
 /// Path of [`goim`] whose answer waits for no socket. A process of 0.4.0 waits nevertheless.
 pub(crate) fn goim_without_wait(path: &str) -> String {
     path.replacen("?outcome=1&", "?outcome=queued&", 1)
 }
 
-pub(crate) fn goim(bytes: &[u8]) -> Result<GoimPushes, String> {
-    let record =
-        GoimRecord::decode(bytes).map_err(|error| format!("it is no PushMsg of goim: {error}"))?;
+/// Record of goim as requests to its HTTP routes.
+pub(crate) fn goim(bytes: &[u8]) -> Result<Requests, GoimError> {
+    let record = GoimRecord::decode(bytes)?;
+
     let path = |route: &str, query: &str| {
         format!(
             "/goim/push/{route}?outcome=1&operation={}&{query}",
             record.operation
         )
     };
-    let to_key = |key: &String| {
-        (
-            Receiver::User(key.as_str().into()),
-            path("keys", &format!("keys={}", encoded(key))),
-        )
+    let to_key = |key: &String| Destination {
+        receiver: Receiver::User(key.as_str().into()),
+        path: path("keys", &format!("keys={}", encoded(key))),
     };
-    let paths = match (record.kind, record.room.split_once("://")) {
+    let destinations = match (record.kind, record.room.split_once("://")) {
         (0, _) if !record.keys.is_empty() => record.keys.iter().map(to_key).collect(),
         (1, Some((kind, room))) => {
             let query = format!("type={}&room={}", encoded(kind), encoded(room));
-            vec![(
-                Receiver::Topic(record.room.as_str().into()),
-                path("room", &query),
-            )]
+            vec![Destination {
+                receiver: Receiver::Topic(record.room.as_str().into()),
+                path: path("room", &query),
+            }]
         }
-        (2, _) => vec![(
-            Receiver::Everybody,
-            path("all", &format!("speed={}", record.speed)),
-        )],
-        _ => {
-            return Err(String::from(
-                "it is a PushMsg of goim without keys, or without a room such as live://1000",
-            ));
-        }
+        (2, _) => vec![Destination {
+            receiver: Receiver::Everybody,
+            path: path("all", &format!("speed={}", record.speed)),
+        }],
+        _ => return Err(GoimError::NoReceiver),
     };
-    Ok(GoimPushes {
-        paths,
+
+    Ok(Requests {
+        destinations,
         body: record.message,
     })
 }
@@ -139,9 +153,9 @@ mod tests {
         let paths = |bytes: &[u8]| {
             goim(bytes).map(|pushes| {
                 pushes
-                    .paths
+                    .destinations
                     .into_iter()
-                    .map(|(_, path)| path)
+                    .map(|destination| destination.path)
                     .collect::<Vec<_>>()
             })
         };
@@ -161,7 +175,8 @@ mod tests {
             paths(b"\x08\x02\x10\x07\x18\x05").unwrap(),
             ["/goim/push/all?outcome=1&operation=7&speed=5"]
         );
-        assert!(paths(b"{\"a\":1}").unwrap_err().contains("no PushMsg") && paths(b"").is_err());
+        assert!(matches!(paths(b"{\"a\":1}"), Err(GoimError::Decode(_))));
+        assert!(matches!(paths(b""), Err(GoimError::NoReceiver)));
     }
 
     #[test]
@@ -172,10 +187,11 @@ mod tests {
             assert!(socket_io(&bytes).is_err());
             drop(goim(&bytes));
         }
-        assert!(
-            socket_io(&vec![0x91; 100_000])
-                .unwrap_err()
-                .contains("depth")
-        );
+        assert!(matches!(
+            socket_io(&vec![0x91; 100_000]),
+            Err(SocketIoError::Decode(
+                rmpv::decode::Error::DepthLimitExceeded
+            ))
+        ));
     }
 }

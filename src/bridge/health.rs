@@ -13,22 +13,30 @@ pub struct Health {
     problems: Arc<Lock<BTreeMap<Arc<str>, String>>>,
     /// Limits the log lines of all parts together, which fail together when a broker does.
     warnings: Arc<LogThrottle>,
-    /// Kinds of work that are being repeated, with their number and the last cause.
-    obstacles: Arc<Lock<BTreeMap<&'static str, (usize, String)>>>,
+    /// Work that is being repeated, by its kind.
+    retries: Arc<Lock<BTreeMap<&'static str, Retries>>>,
+}
+
+#[derive(Debug, Default)]
+struct Retries {
+    count: usize,
+    last_cause: String,
 }
 
 /// Work that is being repeated. The bridge is not ready until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Obstacle {
+pub(crate) struct RetryGuard {
     health: Health,
     work: &'static str,
 }
 
-impl Drop for Obstacle {
+impl Drop for RetryGuard {
     fn drop(&mut self) {
-        self.health.obstacles.lock().retain(|work, (count, _)| {
-            *count -= usize::from(*work == self.work);
-            *count > 0
+        self.health.retries.lock().retain(|work, retries| {
+            if *work == self.work {
+                retries.count -= 1;
+            }
+            retries.count > 0
         });
     }
 }
@@ -49,6 +57,7 @@ impl Health {
         self.problems
             .lock()
             .insert(Arc::clone(&name), String::from("has not started yet"));
+
         PartHealth {
             health: self.clone(),
             name,
@@ -57,11 +66,13 @@ impl Health {
     }
 
     /// Reports that one piece of this work has failed, and is repeated.
-    pub(crate) fn obstacle(&self, work: &'static str, cause: String) -> Obstacle {
-        let mut obstacles = self.obstacles.lock();
-        let (count, last) = obstacles.entry(work).or_default();
-        (*count, *last) = (*count + 1, cause);
-        Obstacle {
+    pub(crate) fn retrying(&self, work: &'static str, cause: String) -> RetryGuard {
+        let mut all = self.retries.lock();
+        let retries = all.entry(work).or_default();
+        retries.count += 1;
+        retries.last_cause = cause;
+
+        RetryGuard {
             health: self.clone(),
             work,
         }
@@ -70,7 +81,7 @@ impl Health {
     /// Whether all parts work.
     ///
     /// # Errors
-    /// The problems.
+    /// The problems, as `/readyz` shows them.
     pub fn check(&self) -> Result<(), String> {
         let mut problems: Vec<String> = self
             .problems
@@ -78,12 +89,10 @@ impl Health {
             .iter()
             .map(|(name, problem)| format!("{name}: {problem}"))
             .collect();
-        problems.extend(
-            self.obstacles
-                .lock()
-                .iter()
-                .map(|(work, (_, cause))| format!("{work}: {cause}")),
-        );
+        for (work, retries) in self.retries.lock().iter() {
+            problems.push(format!("{work}: {}", retries.last_cause));
+        }
+
         if problems.is_empty() {
             Ok(())
         } else {
@@ -95,9 +104,8 @@ impl Health {
 impl PartHealth {
     /// Reports a success.
     pub fn works(&self) {
-        if self.health.problems.lock().remove(&self.name).is_some()
-            && self.logs_success.swap(false, Ordering::Relaxed)
-        {
+        let had_problem = self.health.problems.lock().remove(&self.name).is_some();
+        if had_problem && self.logs_success.swap(false, Ordering::Relaxed) {
             tracing::info!(part = %self.name, "the bridge works");
         }
     }
@@ -108,6 +116,7 @@ impl PartHealth {
             .problems
             .lock()
             .insert(Arc::clone(&self.name), problem.to_owned());
+
         if self.health.warnings.is_due() {
             self.logs_success.store(true, Ordering::Relaxed);
             tracing::warn!(part = %self.name, problem, "the bridge tries again");

@@ -3,22 +3,24 @@
 //!
 //! A bridge is a client of the API, like any service.
 //!
-//! - [`message`], `formats`, [`rules`]: from a message to a push
+//! - [`message`], `formats`, [`rules`], [`receiver`]: from a message to a push
 //! - [`delivery`]: order, retries and dead letters, for every broker
 //! - [`changes`]: changes for a log of any broker
-//! - [`redis`], `kafka`: the brokers
+//! - [`redis`], `kafka`: the brokers; [`error`]: their failures
 //! - [`api`], [`health`], [`listener`]: client of the API, readiness, metrics
 
 pub mod api;
 mod backoff;
 pub mod changes;
 pub mod delivery;
+pub mod error;
 mod formats;
 pub mod health;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod listener;
 pub mod message;
+pub mod receiver;
 pub mod redis;
 pub mod rules;
 mod slow_topics;
@@ -31,12 +33,13 @@ use tokio_util::sync::CancellationToken;
 
 use api::{Api, ApiTarget};
 use changes::ChangesRequest;
-use delivery::{BuryFn, Outlet};
+use delivery::{DeadLetterFn, Sink};
+use error::BrokerError;
 use health::Health;
 use rules::Rules;
 
 /// Time for messages under way when the bridge stops. Orchestrators kill a process after 30 s.
-const DRAIN: Duration = Duration::from_secs(15);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The half of a bridge that all brokers share.
 #[derive(Debug, Clone)]
@@ -55,6 +58,24 @@ pub enum Broker {
     /// Kafka.
     #[cfg(feature = "kafka")]
     Kafka(kafka::KafkaSettings),
+}
+
+impl Broker {
+    fn has_sources(&self) -> bool {
+        match self {
+            Self::Redis(redis) => !redis.channels.is_empty() || !redis.streams.is_empty(),
+            #[cfg(feature = "kafka")]
+            Self::Kafka(kafka) => !kafka.topics.is_empty(),
+        }
+    }
+
+    fn takes_changes(&self) -> bool {
+        match self {
+            Self::Redis(redis) => redis.changes_to.is_some(),
+            #[cfg(feature = "kafka")]
+            Self::Kafka(kafka) => kafka.changes_to.is_some(),
+        }
+    }
 }
 
 impl Bridge {
@@ -79,21 +100,16 @@ impl Bridge {
     ///
     /// # Errors
     /// When a setting of the broker can't be used.
-    pub async fn run(self, broker: Broker, stop: CancellationToken) -> Result<(), String> {
+    pub async fn run(self, broker: Broker, stop: CancellationToken) -> Result<(), BrokerError> {
+        let mut roles = Vec::new();
+        if broker.has_sources() {
+            roles.push("push");
+        }
+        if broker.takes_changes() {
+            roles.push("read");
+        }
+
         let api = Arc::clone(&self.api);
-        let (pushes, watches) = match &broker {
-            Broker::Redis(redis) => (
-                redis.channels.len() + redis.streams.len() > 0,
-                redis.changes_to.is_some(),
-            ),
-            #[cfg(feature = "kafka")]
-            Broker::Kafka(kafka) => (!kafka.topics.is_empty(), kafka.changes_to.is_some()),
-        };
-        let roles: Vec<&str> = pushes
-            .then_some("push")
-            .into_iter()
-            .chain(watches.then_some("read"))
-            .collect();
         let work = async {
             match broker {
                 Broker::Redis(settings) => {
@@ -111,17 +127,18 @@ impl Bridge {
     }
 
     /// Way of messages to the API.
-    fn outlet(&self, bury: Option<BuryFn>) -> Outlet {
+    fn sink(&self, store_dead_letter: Option<DeadLetterFn>) -> Sink {
         let api = Arc::clone(&self.api);
         let push = Arc::new(move |push| {
             let api = Arc::clone(&api);
             async move { api.push(push).await }.boxed()
         });
-        Outlet {
+
+        Sink {
             rules: Arc::clone(&self.rules),
             push,
-            bury,
-            burials: Arc::default(),
+            store_dead_letter,
+            logs: Arc::default(),
             health: self.health.clone(),
         }
     }

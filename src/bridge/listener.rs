@@ -20,6 +20,13 @@ use crate::health::Health;
 /// Maximum connections. Few programs read metrics.
 const CONNECTIONS_MAX: usize = 100;
 
+#[derive(Clone)]
+struct ListenerState {
+    /// Label of metrics.
+    process: Arc<str>,
+    health: Health,
+}
+
 /// Bound listener.
 #[derive(Debug)]
 pub struct MetricsListener(Listener);
@@ -44,15 +51,16 @@ impl MetricsListener {
     pub async fn serve(self, health: Health, stop: CancellationToken) {
         let process = telemetry::process_name("bridge", "");
         telemetry::start_counters(&process);
+
         let router = Router::new()
             .route("/livez", get(async || Json(json!({"live": true}))))
             .route("/readyz", get(readyz))
-            .with_state(health.clone())
-            .merge(
-                Router::new()
-                    .route("/metrics", get(metrics))
-                    .with_state((Arc::clone(&process), health)),
-            );
+            .route("/metrics", get(metrics))
+            .with_state(ListenerState {
+                process: Arc::clone(&process),
+                health,
+            });
+
         let limits = ServeLimits {
             connections_max: CONNECTIONS_MAX,
             process,
@@ -62,8 +70,8 @@ impl MetricsListener {
     }
 }
 
-async fn readyz(State(health): State<Health>) -> Response {
-    match health.check() {
+async fn readyz(State(state): State<ListenerState>) -> Response {
+    match state.health.check() {
         Ok(()) => Json(json!({"ready": true})).into_response(),
         Err(why) => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -73,15 +81,10 @@ async fn readyz(State(health): State<Health>) -> Response {
     }
 }
 
-async fn metrics(State((process, health)): State<(Arc<str>, Health)>) -> Response {
+async fn metrics(State(ListenerState { process, health }): State<ListenerState>) -> Response {
     telemetry::process_state(&process, health.check().is_ok(), "", None);
     let text = telemetry::render(&process);
-    (
-        [(
-            header::CONTENT_TYPE,
-            "text/plain; version=0.0.4; charset=utf-8",
-        )],
-        text,
-    )
-        .into_response()
+
+    let content_type = "text/plain; version=0.0.4; charset=utf-8";
+    ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }

@@ -106,6 +106,7 @@ fn object(fields: &[(String, Vec<u8>)]) -> Box<RawValue> {
             ))
             .expect("it is JSON");
         };
+
         let is_nested = text.trim_start().starts_with(['{', '[']);
         let json = if is_nested {
             RawValue::from_string(text.trim().to_owned()).ok()
@@ -114,6 +115,7 @@ fn object(fields: &[(String, Vec<u8>)]) -> Box<RawValue> {
         };
         json.unwrap_or_else(|| string(&text))
     };
+
     let pairs = fields
         .iter()
         .map(|(name, bytes)| format!("{}:{}", string(name), value(bytes)));
@@ -139,6 +141,7 @@ fn within(json: &str, path: &str) -> Option<Box<RawValue>> {
     if let Some(value) = fields.get(path) {
         return Some((*value).to_owned());
     }
+
     let (first, rest) = path.split_once('.')?;
     let inner = fields.get(first)?.get();
     // Some publishers put JSON into a string.
@@ -177,28 +180,26 @@ impl Part {
             Self::Text(text) => text,
             Self::Binary(_) => "",
         };
-        let items = serde_json::from_str::<Vec<Box<RawValue>>>(json);
-        items.map_or_else(
-            |_| vec![self],
-            |items| items.into_iter().map(Self::Json).collect(),
-        )
+
+        match serde_json::from_str::<Vec<Box<RawValue>>>(json) {
+            Ok(items) => items.into_iter().map(Self::Json).collect(),
+            Err(_) => vec![self],
+        }
     }
 
     /// Name of a user, topic or event; `None` for null and for an empty text.
-    fn name(self) -> Result<Option<String>, &'static str> {
+    fn name(self, selector: &Selector) -> Result<Option<String>, NameError> {
         let quoted = |text: &str| serde_json::from_str::<String>(text).ok();
         let name = match self {
             Self::Json(value) if value.get() == "null" => return Ok(None),
             Self::Json(value) => match quoted(value.get()) {
                 Some(text) => text,
                 None if is_integer(value.get()) => value.get().to_owned(),
-                None => return Err("is neither a text nor an integer"),
+                None => return Err(NameError::WrongType(selector.clone())),
             },
             // Some serializers of keys write a JSON string.
             Self::Text(text) => quoted(&text).unwrap_or(text),
-            Self::Binary(_) => {
-                return Err("is no text; a binary number of 4 or 8 bytes is key:integer");
-            }
+            Self::Binary(_) => return Err(NameError::Binary(selector.clone())),
         };
         Ok(Some(name).filter(|name| !name.is_empty()))
     }
@@ -207,6 +208,17 @@ impl Part {
 fn is_integer(json: &str) -> bool {
     let digits = json.strip_prefix('-').unwrap_or(json);
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Reason why the value at a selector can't be a name.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NameError {
+    /// The value is JSON of another type.
+    #[error("{0} is neither a text nor an integer")]
+    WrongType(Selector),
+    /// The value is binary data.
+    #[error("{0} is no text; a binary number of 4 or 8 bytes is key:integer")]
+    Binary(Selector),
 }
 
 /// Place of a value in a message.
@@ -235,6 +247,7 @@ impl FromStr for Selector {
             .trim()
             .split_once(':')
             .map_or((text.trim(), None), |(kind, name)| (kind, Some(name)));
+
         match (kind.to_ascii_lowercase().as_str(), name) {
             ("key", None) => Ok(Self::Key),
             ("key", Some("integer")) => Ok(Self::IntegerKey),
@@ -278,11 +291,11 @@ impl Selector {
             Self::Key | Self::Header(_) => self.bytes(message).map(Part::of_bytes),
             Self::IntegerKey => {
                 let key = message.key.as_deref()?;
-                let number = <[u8; 8]>::try_from(key).map(i64::from_be_bytes);
-                let number = number.or_else(|_| {
-                    <[u8; 4]>::try_from(key).map(|bytes| i32::from_be_bytes(bytes).into())
-                });
-                number.ok().map(|number| Part::Text(number.to_string()))
+                let number = match key.try_into() {
+                    Ok(bytes) => i64::from_be_bytes(bytes),
+                    Err(_) => i32::from_be_bytes(key.try_into().ok()?).into(),
+                };
+                Some(Part::Text(number.to_string()))
             }
             Self::Field(path) => message.field(path),
             Self::Channel(before, after) => {
@@ -314,21 +327,19 @@ impl Selector {
     ///
     /// # Errors
     /// When a value can't be a name.
-    pub fn names(&self, message: &Message) -> Result<BTreeSet<String>, String> {
+    pub fn names(&self, message: &Message) -> Result<BTreeSet<String>, NameError> {
         let items = self.part(message).into_iter().flat_map(Part::items);
         items
-            .filter_map(|item| item.name().transpose())
-            .collect::<Result<_, _>>()
-            .map_err(|why| format!("{self} {why}"))
+            .filter_map(|item| item.name(self).transpose())
+            .collect()
     }
 
     /// Selected name of a user, topic or event; `None` if the message has none.
     ///
     /// # Errors
     /// When the value can't be a name.
-    pub fn name(&self, message: &Message) -> Result<Option<String>, String> {
-        let name = self.part(message).map_or(Ok(None), Part::name);
-        name.map_err(|why| format!("{self} {why}"))
+    pub fn name(&self, message: &Message) -> Result<Option<String>, NameError> {
+        self.part(message).map_or(Ok(None), |part| part.name(self))
     }
 }
 
@@ -359,7 +370,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn name(selector: &str, message: &Message) -> Result<Option<String>, String> {
+    fn name(selector: &str, message: &Message) -> Result<Option<String>, NameError> {
         let selector: Selector = selector.parse().unwrap();
         assert_eq!(
             selector.to_string(),
@@ -407,6 +418,7 @@ pub(crate) mod tests {
             assert!(
                 name("field:user", &message(payload))
                     .unwrap_err()
+                    .to_string()
                     .contains("field:user is neither"),
                 "{payload}"
             );
@@ -468,6 +480,7 @@ pub(crate) mod tests {
         assert!(
             name("key", &record(&123_i64.to_be_bytes()))
                 .unwrap_err()
+                .to_string()
                 .contains("key:integer")
         );
         let headers = vec![(String::from("User-Id"), b"ann".to_vec())];

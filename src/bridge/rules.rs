@@ -1,8 +1,6 @@
 //! Rules that make a push of a message: its receiver, event, payload and options.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,31 +15,34 @@ use switchboard_wire::http::hex;
 use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::peer::Ack;
 
-use crate::formats;
-use crate::message::{Content, Message, Part, Selector};
+use crate::formats::{self, GoimError, SocketIoError};
+use crate::message::{Content, Message, NameError, Part, Selector};
+use crate::receiver::{Destination, Receiver, Requests};
 
 /// Maximum receivers of one message.
 const RECEIVERS_MAX: usize = 10_000;
 
-/// Receiver of a push.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Receiver {
-    /// All connections of a user.
-    User(Arc<str>),
-    /// All subscribers of a topic.
-    Topic(Arc<str>),
-    /// All clients.
-    Everybody,
+/// Reason why a message makes no push.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MessageError {
+    #[error("this --message-format is for channels and topics, not for streams")]
+    NoEnvelope,
+    #[error("it is no packet of socket.io's emitter: {0}")]
+    SocketIo(#[from] SocketIoError),
+    #[error(transparent)]
+    Goim(#[from] GoimError),
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error("it names no receiver in {}", selectors.join(" or "))]
+    NoReceiver { selectors: Vec<String> },
+    #[error("it names {0} receivers, and may name {RECEIVERS_MAX}")]
+    TooManyReceivers(usize),
 }
 
-impl fmt::Display for Receiver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::User(user) => write!(f, "user {user:?}"),
-            Self::Topic(topic) => write!(f, "topic {topic:?}"),
-            Self::Everybody => f.write_str("everybody"),
-        }
-    }
+/// Payload of a push.
+enum Payload {
+    Json(Box<RawValue>),
+    Base64(String),
 }
 
 /// Form of the messages.
@@ -127,11 +128,9 @@ impl Rules {
     ///
     /// # Errors
     /// When the message can't be read, or names no receiver.
-    pub fn pushes(&self, message: &Message) -> Result<Vec<Push>, String> {
-        let (paths, body) = match self.format {
-            Format::Goim => {
-                formats::goim(envelope(message)?).map(|pushes| (pushes.paths, pushes.body))?
-            }
+    pub(crate) fn pushes(&self, message: &Message) -> Result<Vec<Push>, MessageError> {
+        let Requests { destinations, body } = match self.format {
+            Format::Goim => formats::goim(envelope(message)?)?,
             Format::SocketIo => {
                 let content =
                     Content::Payload(formats::socket_io(envelope(message)?)?.to_string().into());
@@ -139,25 +138,25 @@ impl Rules {
                     content,
                     ..message.clone()
                 };
-                (self.paths(&message)?, self.body(&message)?)
+                self.requests(&message)?
             }
-            _ => (self.paths(message)?, self.body(message)?),
+            _ => self.requests(message)?,
         };
-        if paths.len() > RECEIVERS_MAX {
-            return Err(format!(
-                "it names {} receivers, and may name {RECEIVERS_MAX}",
-                paths.len()
-            ));
+        if destinations.len() > RECEIVERS_MAX {
+            return Err(MessageError::TooManyReceivers(destinations.len()));
         }
+
         // A key has at most 128 bytes, and names of channels can be longer.
         let key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
-        let (body, has_many) = (Bytes::from(body), paths.len() > 1);
+        let body = Bytes::from(body);
+        let has_many = destinations.len() > 1;
         // A batch can't express the routes of goim.
         let gathering = (self.format != Format::Goim).then_some(Waits {
             ack: self.ack,
             store: self.store,
         });
-        let push = |(n, (receiver, path))| {
+
+        let push = |(n, Destination { receiver, path })| {
             let idempotency_key = if has_many {
                 format!("{key}-{n}")
             } else {
@@ -171,12 +170,18 @@ impl Rules {
                 gathering,
             }
         };
-        Ok(paths.into_iter().enumerate().map(push).collect())
+        Ok(destinations.into_iter().enumerate().map(push).collect())
     }
 
-    /// Receivers, each with the path of its request.
-    fn paths(&self, message: &Message) -> Result<Vec<(Receiver, String)>, String> {
-        let user: fn(Arc<str>) -> Receiver = Receiver::User;
+    fn requests(&self, message: &Message) -> Result<Requests, MessageError> {
+        Ok(Requests {
+            destinations: self.destinations(message)?,
+            body: self.body(message)?,
+        })
+    }
+
+    fn destinations(&self, message: &Message) -> Result<Vec<Destination>, MessageError> {
+        let user: fn(_) -> Receiver = Receiver::User;
         let kinds = [
             (&self.users, "users", user),
             (&self.topics, "topics", Receiver::Topic),
@@ -184,31 +189,31 @@ impl Rules {
         for (selectors, route, receiver) in kinds {
             for selector in selectors {
                 let names = selector.names(message)?;
-                let path = |name: &String| {
-                    (
-                        receiver(name.as_str().into()),
-                        format!("/v1/{route}/{}/push", encoded(name)),
-                    )
+                let destination = |name: &String| Destination {
+                    receiver: receiver(name.as_str().into()),
+                    path: format!("/v1/{route}/{}/push", encoded(name)),
                 };
                 if !names.is_empty() {
-                    return Ok(names.iter().map(path).collect());
+                    return Ok(names.iter().map(destination).collect());
                 }
             }
         }
-        let places: Vec<String> = self
+
+        let selectors = self
             .users
             .iter()
             .chain(&self.topics)
             .map(ToString::to_string)
             .collect();
-        Err(format!("it names no receiver in {}", places.join(" or ")))
+        Err(MessageError::NoReceiver { selectors })
     }
 
-    fn body(&self, message: &Message) -> Result<Vec<u8>, String> {
+    fn body(&self, message: &Message) -> Result<Vec<u8>, MessageError> {
         let event = self
             .event
             .as_ref()
             .map_or(Ok(None), |selector| selector.name(message))?;
+
         let except = self
             .except
             .as_ref()
@@ -224,7 +229,11 @@ impl Rules {
             .filter_map(connection)
             .map(|id| id.to_string())
             .collect();
-        let (data, data_b64) = self.payload(message);
+
+        let (data, data_b64) = match self.payload(message) {
+            Payload::Json(json) => (Some(json), None),
+            Payload::Base64(text) => (None, Some(text)),
+        };
         let Self {
             ack, ttl_ms, store, ..
         } = *self;
@@ -241,8 +250,7 @@ impl Rules {
         Ok(serde_json::to_vec(&body).expect("a push has a JSON form"))
     }
 
-    /// Payload as JSON, or in base64.
-    fn payload(&self, message: &Message) -> (Option<Box<RawValue>>, Option<String>) {
+    fn payload(&self, message: &Message) -> Payload {
         let bytes = match (&self.data, &message.content) {
             (Some(selector), _) => selector.bytes(message),
             (None, Content::Payload(bytes)) => Some(&**bytes),
@@ -250,41 +258,44 @@ impl Rules {
         };
         let string =
             |text: &str| serde_json::value::to_raw_value(text).expect("a text has a JSON form");
-        match (
-            self.format,
-            bytes.map(|bytes| (bytes, str::from_utf8(bytes))),
-        ) {
-            (Format::Binary, Some((bytes, _))) => return (None, Some(STANDARD.encode(bytes))),
-            (Format::Text, Some((_, Ok(text)))) => return (Some(string(text)), None),
-            _ => {}
+
+        // These formats take the bytes as the broker has them.
+        if let Some(bytes) = bytes {
+            if self.format == Format::Binary {
+                return Payload::Base64(STANDARD.encode(bytes));
+            }
+            if self.format == Format::Text
+                && let Ok(text) = str::from_utf8(bytes)
+            {
+                return Payload::Json(string(text));
+            }
         }
-        let json = match self
-            .data
-            .as_ref()
-            .map_or_else(|| Some(message.whole()), |selector| selector.part(message))
-        {
+
+        let part = match &self.data {
+            Some(selector) => selector.part(message),
+            None => Some(message.whole()),
+        };
+        let json = match part {
             // An event without a payload is an ordinary message.
             None => RawValue::from_string(String::from("null")).expect("it is JSON"),
             Some(Part::Json(json)) => json,
-            Some(Part::Binary(bytes)) => return (None, Some(STANDARD.encode(bytes))),
+            Some(Part::Binary(bytes)) => return Payload::Base64(STANDARD.encode(bytes)),
             Some(Part::Text(text)) if self.format == Format::Binary => {
-                return (None, Some(STANDARD.encode(text)));
+                return Payload::Base64(STANDARD.encode(text));
             }
             Some(Part::Text(text)) if self.format == Format::Text => string(&text),
             Some(Part::Text(text)) => {
                 RawValue::from_string(text.trim().to_owned()).unwrap_or_else(|_| string(&text))
             }
         };
-        (Some(json), None)
+        Payload::Json(json)
     }
 }
 
-fn envelope(message: &Message) -> Result<&[u8], String> {
+fn envelope(message: &Message) -> Result<&[u8], MessageError> {
     match &message.content {
         Content::Payload(bytes) => Ok(bytes),
-        Content::Fields(_) => Err(String::from(
-            "this --message-format is for channels and topics, not for streams",
-        )),
+        Content::Fields(_) => Err(MessageError::NoEnvelope),
     }
 }
 
@@ -468,12 +479,15 @@ mod tests {
                 .map(|pushes| pushes[0].receiver.clone())
         };
         assert_eq!(
-            receiver(r#"{"user":"ann","room":"7"}"#),
-            Ok(Receiver::User("ann".into()))
+            receiver(r#"{"user":"ann","room":"7"}"#).unwrap(),
+            Receiver::User("ann".into())
         );
-        assert_eq!(receiver(r#"{"room":"7"}"#), Ok(Receiver::Topic("7".into())));
         assert_eq!(
-            receiver("{}").unwrap_err(),
+            receiver(r#"{"room":"7"}"#).unwrap(),
+            Receiver::Topic("7".into())
+        );
+        assert_eq!(
+            receiver("{}").unwrap_err().to_string(),
             "it names no receiver in field:user or field:room"
         );
     }

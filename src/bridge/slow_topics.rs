@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::rules::Receiver;
+use crate::receiver::Receiver;
 
 /// Duration from which a push that misses a subscriber has waited for it.
 const SLOW: Duration = Duration::from_secs(1);

@@ -1,7 +1,6 @@
 //! Routes for gateways and statistics.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;

@@ -17,9 +17,9 @@ struct Api {
     pushed: Lock<HashMap<String, Vec<u64>>>,
     /// Whether each attempt was allowed in a batch.
     may_gather: Lock<Vec<bool>>,
-    buried: Lock<Vec<String>>,
+    dead_letters: Lock<Vec<String>>,
     /// Error for every dead letter.
-    burial_error: Lock<Option<String>>,
+    dead_letter_error: Lock<Option<String>>,
     health: Health,
 }
 
@@ -62,7 +62,8 @@ impl Api {
 
     /// Deliveries through this API, where each attempt takes a second.
     fn deliveries(self: &Arc<Self>, limits: DeliveryLimits) -> Deliveries<u64> {
-        let (pushing, burying) = (Arc::clone(self), Arc::clone(self));
+        let pushing = Arc::clone(self);
+        let storing = Arc::clone(self);
         let push: PushFn = Arc::new(move |push| {
             let api = Arc::clone(&pushing);
             let attempt = async move {
@@ -71,26 +72,28 @@ impl Api {
             };
             attempt.boxed()
         });
-        let bury: BuryFn = Arc::new(move |letter| {
-            let error = burying.burial_error.lock().clone();
-            burying
-                .buried
-                .lock()
-                .extend(error.is_none().then_some(letter.reason));
-            std::future::ready(error.map_or(Ok(()), Err)).boxed()
+        let store_dead_letter: DeadLetterFn = Arc::new(move |letter| {
+            let stored = match storing.dead_letter_error.lock().clone() {
+                Some(why) => Err(DeadLetterError::Redis(std::io::Error::other(why).into())),
+                None => {
+                    storing.dead_letters.lock().push(letter.reason);
+                    Ok(())
+                }
+            };
+            std::future::ready(stored).boxed()
         });
         let rules = Rules {
             users: vec!["field:user".parse().unwrap()],
             ..Rules::default()
         };
-        let outlet = Outlet {
+        let sink = Sink {
             rules: Arc::new(rules),
             push,
-            bury: Some(bury),
-            burials: Arc::default(),
+            store_dead_letter: Some(store_dead_letter),
+            logs: Arc::default(),
             health: self.health.clone(),
         };
-        Deliveries::new(outlet, limits)
+        Deliveries::new(sink, limits)
     }
 }
 
@@ -152,10 +155,10 @@ async fn what_can_never_be_delivered_is_a_dead_letter_and_holds_up_nobody() {
     let mut receipts = all_settled(&mut deliveries).await;
     receipts.sort_unstable();
     assert_eq!((receipts, api.pushed_to("ann")), (vec![1, 2, 3], vec![2]));
-    let mut buried = api.buried.lock().clone();
-    buried.sort_unstable();
+    let mut dead_letters = api.dead_letters.lock().clone();
+    dead_letters.sort_unstable();
     assert_eq!(
-        buried,
+        dead_letters,
         [
             "it names no receiver in field:user",
             "user \"ann\": too large"
@@ -187,7 +190,7 @@ async fn an_outage_lasts_as_long_as_it_wants_and_an_unreached_user_half_a_minute
         "{:?}",
         began.elapsed()
     );
-    assert_eq!(*api.buried.lock(), ["user \"ann\": timeout"]);
+    assert_eq!(*api.dead_letters.lock(), ["user \"ann\": timeout"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,7 +222,7 @@ async fn a_source_waits_for_room_in_messages_and_bytes() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_that_is_refused_waits_alone_and_is_reported() {
     let api = Api::planning("ann", &[Attempt::Refused(String::from("too large"))]);
-    *api.burial_error.lock() = Some(String::from("WRONGTYPE"));
+    *api.dead_letter_error.lock() = Some(String::from("WRONGTYPE"));
     let mut deliveries = api.deliveries(MANY);
     deliveries.add(numbered("ann", 1), 1);
     deliveries.add(numbered("ann", 2), 2);
@@ -228,7 +231,7 @@ async fn a_dead_letter_that_is_refused_waits_alone_and_is_reported() {
         api.health.check().unwrap_err(),
         "dead letters can't be stored: WRONGTYPE"
     );
-    *api.burial_error.lock() = None;
+    *api.dead_letter_error.lock() = None;
     assert_eq!(
         (deliveries.settled().await, api.health.check()),
         (1, Ok(()))
@@ -305,7 +308,7 @@ async fn the_backlog_of_a_silent_user_is_given_up_only_if_others_need_its_room()
 
         assert!(began.elapsed().as_secs() < 135 + given_up);
         assert_eq!(api.pushed_to("mute"), Vec::from_iter(1..=given_up));
-        assert_eq!(api.buried.lock().len() as u64, backlog);
+        assert_eq!(api.dead_letters.lock().len() as u64, backlog);
     }
 }
 

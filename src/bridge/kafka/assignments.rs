@@ -11,11 +11,24 @@ use rdkafka::error::KafkaError;
 use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList};
 use switchboard_runtime::lock::Lock;
 
-use super::WITHIN;
+use super::ANSWER_TIMEOUT;
 use crate::delivery::Outcome;
 
-/// Topic, and number of a partition.
-pub(super) type Partition = (Arc<str>, i32);
+/// Partition of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Partition {
+    pub(super) topic: Arc<str>,
+    pub(super) number: i32,
+}
+
+impl Partition {
+    pub(super) fn new(topic: &str, number: i32) -> Self {
+        Self {
+            topic: topic.into(),
+            number,
+        }
+    }
+}
 
 /// Callbacks of the consumer.
 #[derive(Debug, Default)]
@@ -63,6 +76,7 @@ impl ConsumerContext for Assignments {
             return;
         };
         self.is_member.store(true, Ordering::Relaxed);
+
         // A partition keeps its pause while it belongs to another bridge.
         let set = if self.is_paused.load(Ordering::Relaxed) {
             consumer.pause(partitions)
@@ -92,16 +106,12 @@ impl Assignments {
     pub(super) fn count_gaps(&self, consumer: &impl Consumer<Self>) {
         let all = std::mem::take(&mut *self.gaps.lock());
         for (partition, gaps) in all {
-            let (topic, number) = (&partition.0, partition.1);
-            match consumer.fetch_watermarks(topic, number, WITHIN) {
+            match consumer.fetch_watermarks(&partition.topic, partition.number, ANSWER_TIMEOUT) {
                 Ok((oldest, _)) => {
-                    trimmed(
-                        topic,
-                        number,
-                        gaps.iter()
-                            .map(|gap| (gap.end.min(oldest) - gap.start).max(0))
-                            .sum(),
-                    );
+                    let deleted = gaps
+                        .iter()
+                        .map(|gap| (gap.end.min(oldest) - gap.start).max(0));
+                    count_trimmed(&partition.topic, partition.number, deleted.sum());
                 }
                 Err(_) => self.gaps.lock().entry(partition).or_default().extend(gaps),
             }
@@ -115,38 +125,46 @@ impl Assignments {
         consumer: &BaseConsumer<Self>,
         assigned: &TopicPartitionList,
     ) -> Result<(), KafkaError> {
-        let mut first = TopicPartitionList::new();
         // Another bridge may have read these partitions meanwhile.
-        self.expected
-            .lock()
-            .retain(|(topic, partition), _| assigned.find_partition(topic, *partition).is_none());
-        for place in consumer
-            .committed_offsets(assigned.clone(), WITHIN)?
-            .elements()
-        {
-            let (topic, partition) = (place.topic(), place.partition());
+        self.expected.lock().retain(|known, _| {
+            assigned
+                .find_partition(&known.topic, known.number)
+                .is_none()
+        });
+
+        let mut first = TopicPartitionList::new();
+        let offsets = consumer.committed_offsets(assigned.clone(), ANSWER_TIMEOUT)?;
+        for place in offsets.elements() {
+            let topic = place.topic();
+            let partition = place.partition();
             let start = match place.offset() {
                 Offset::Offset(committed) => {
                     let (oldest, _) = consumer
-                        .fetch_watermarks(topic, partition, WITHIN)
+                        .fetch_watermarks(topic, partition, ANSWER_TIMEOUT)
                         .unwrap_or_default();
-                    trimmed(topic, partition, oldest - committed);
+                    count_trimmed(topic, partition, oldest - committed);
                     self.expected
                         .lock()
-                        .insert((topic.into(), partition), oldest.max(committed));
+                        .insert(Partition::new(topic, partition), oldest.max(committed));
                     Some(oldest).filter(|oldest| *oldest > committed)
                 }
-                _ => self.starts.lock().get(&(topic.into(), partition)).copied(),
+                _ => self
+                    .starts
+                    .lock()
+                    .get(&Partition::new(topic, partition))
+                    .copied(),
             };
+
             if let (Some(start), Some(mut own)) = (start, assigned.find_partition(topic, partition))
             {
                 self.expected
                     .lock()
-                    .insert((topic.into(), partition), start);
+                    .insert(Partition::new(topic, partition), start);
                 own.set_offset(Offset::Offset(start))?;
                 first.add_partition_offset(topic, partition, Offset::Offset(start))?;
             }
         }
+
         if first.count() == 0 {
             Ok(())
         } else {
@@ -156,7 +174,7 @@ impl Assignments {
 }
 
 /// Counts records that were deleted before the bridge read them, if `count` is positive.
-fn trimmed(topic: &str, partition: i32, count: i64) {
+fn count_trimmed(topic: &str, partition: i32, count: i64) {
     if let Ok(count @ 1..) = u64::try_from(count) {
         Outcome::Trimmed.count(count);
         tracing::warn!(

@@ -14,11 +14,11 @@ use rdkafka::error::KafkaError;
 use rdkafka::producer::future_producer::DeliveryFuture;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
-use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::{KafkaSettings, WITHIN, apart};
-use crate::changes::{Change, ChangeLog, Position};
+use super::{ANSWER_TIMEOUT, KafkaSettings, apart};
+use crate::changes::{Change, ChangeId, ChangeLog, Position};
+use crate::error::BrokerError;
 
 /// Interval of commits while there are changes. After a restart, changes of this time are read.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
@@ -31,15 +31,8 @@ pub(super) struct ChangeTopic {
     /// Offset after the last known record of each partition.
     ends: BTreeMap<i32, i64>,
     /// Changes after the position that the topic contains already.
-    written: HashSet<(u64, u32)>,
+    written: HashSet<ChangeId>,
     committed: Option<Instant>,
-}
-
-/// Fields of a change that identify it.
-#[derive(Debug, Deserialize)]
-struct ChangeIdentity {
-    revision: u64,
-    n: u32,
 }
 
 /// Offsets of all partitions and the position that they stand for.
@@ -55,6 +48,7 @@ impl ChangeTopic {
         config
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true");
+
         Ok(Self {
             topic: topic.into(),
             producer: settings.producer()?,
@@ -65,13 +59,12 @@ impl ChangeTopic {
         })
     }
 
-    async fn commit(&mut self, position: &Position) -> Result<(), String> {
-        let (topic, ends, mark) = (
-            Arc::clone(&self.topic),
-            self.ends.clone(),
-            position.to_string(),
-        );
+    async fn commit(&mut self, position: &Position) -> Result<(), BrokerError> {
+        let topic = Arc::clone(&self.topic);
+        let ends = self.ends.clone();
+        let mark = position.to_string();
         let consumer = Arc::clone(&self.consumer);
+
         apart(move || {
             let mut offsets = TopicPartitionList::new();
             for (partition, end) in ends {
@@ -82,6 +75,7 @@ impl ChangeTopic {
             consumer.commit(&offsets, CommitMode::Sync)
         })
         .await?;
+
         self.committed = Some(Instant::now());
         Ok(())
     }
@@ -94,7 +88,9 @@ fn committed(
     topic: &str,
 ) -> Result<Checkpoint, KafkaError> {
     // If the brokers create missing topics, they do so for a producer only.
-    let metadata = producer.client().fetch_metadata(Some(topic), WITHIN)?;
+    let metadata = producer
+        .client()
+        .fetch_metadata(Some(topic), ANSWER_TIMEOUT)?;
     let found = metadata
         .topics()
         .first()
@@ -105,13 +101,19 @@ fn committed(
             rdkafka::types::RDKafkaErrorCode::UnknownTopicOrPartition,
         ));
     }
+
     let mut asked = TopicPartitionList::new();
     for partition in partitions {
         asked.add_partition(topic, partition.id());
     }
-    let (mut ends, mut position) = (BTreeMap::new(), None);
-    for place in consumer.committed_offsets(asked, WITHIN)?.elements() {
-        let (first, end) = consumer.fetch_watermarks(topic, place.partition(), WITHIN)?;
+
+    let mut ends = BTreeMap::new();
+    let mut position = None;
+    for place in consumer
+        .committed_offsets(asked, ANSWER_TIMEOUT)?
+        .elements()
+    {
+        let (first, end) = consumer.fetch_watermarks(topic, place.partition(), ANSWER_TIMEOUT)?;
         let end = match place.offset() {
             Offset::Offset(offset) => {
                 position = position.or_else(|| place.metadata().parse().ok());
@@ -131,21 +133,24 @@ fn read(
     consumer: &BaseConsumer,
     topic: &str,
     ends: &mut BTreeMap<i32, i64>,
-) -> Result<HashSet<(u64, u32)>, KafkaError> {
+) -> Result<HashSet<ChangeId>, KafkaError> {
     let mut places = TopicPartitionList::new();
     for (partition, end) in ends.iter() {
         places.add_partition_offset(topic, *partition, Offset::Offset(*end))?;
     }
     consumer.assign(&places)?;
-    let (mut written, mut unread) = (HashSet::new(), ends.len());
+
+    let mut written = HashSet::new();
+    let mut unread = ends.len();
     while unread > 0 {
-        match consumer.poll(WITHIN) {
+        match consumer.poll(ANSWER_TIMEOUT) {
             Some(Ok(record)) => {
                 // Gaps have no number, and are written again at worst.
-                let change = record
-                    .payload()
-                    .and_then(|json| serde_json::from_slice::<ChangeIdentity>(json).ok());
-                written.extend(change.map(|ChangeIdentity { revision, n }| (revision, n)));
+                if let Some(json) = record.payload()
+                    && let Ok(id) = serde_json::from_slice::<ChangeId>(json)
+                {
+                    written.insert(id);
+                }
                 ends.insert(record.partition(), record.offset() + 1);
             }
             Some(Err(KafkaError::PartitionEOF(_))) => unread -= 1,
@@ -157,6 +162,7 @@ fn read(
             }
         }
     }
+
     consumer.unassign()?;
     Ok(written)
 }
@@ -165,10 +171,10 @@ fn read(
 fn send(
     producer: &FutureProducer,
     record: FutureRecord<'_, str, [u8]>,
-) -> Result<DeliveryFuture, String> {
+) -> Result<DeliveryFuture, BrokerError> {
     producer
         .send_result(record)
-        .map_err(|(error, _)| error.to_string())
+        .map_err(|(error, _)| error.into())
 }
 
 impl ChangeLog for ChangeTopic {
@@ -176,29 +182,31 @@ impl ChangeLog for ChangeTopic {
         self.ends.values().any(|end| *end > 0)
     }
 
-    async fn position(&mut self) -> Result<Option<Position>, String> {
-        let (producer, consumer, topic) = (
-            self.producer.clone(),
-            Arc::clone(&self.consumer),
-            Arc::clone(&self.topic),
-        );
+    async fn position(&mut self) -> Result<Option<Position>, BrokerError> {
+        let producer = self.producer.clone();
+        let consumer = Arc::clone(&self.consumer);
+        let topic = Arc::clone(&self.topic);
+
         let found = apart(move || {
-            let Checkpoint { mut ends, position } = committed(&producer, &consumer, &topic)?;
-            let written = read(&consumer, &topic, &mut ends)?;
-            Ok((ends, written, position))
+            let mut checkpoint = committed(&producer, &consumer, &topic)?;
+            let written = read(&consumer, &topic, &mut checkpoint.ends)?;
+            Ok((checkpoint, written))
         });
-        let position;
-        (self.ends, self.written, position) = found.await?;
-        Ok(position)
+        let (checkpoint, written) = found.await?;
+
+        self.ends = checkpoint.ends;
+        self.written = written;
+        Ok(checkpoint.position)
     }
 
-    async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), String> {
+    async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), BrokerError> {
         let mut sent = Vec::with_capacity(changes.len());
         let mut has_gap = false;
-        for change in changes
-            .iter()
-            .filter(|change| !self.written.remove(&change.identity))
-        {
+        for change in changes {
+            if self.written.remove(&change.id) {
+                continue;
+            }
+
             let record = || FutureRecord::<str, [u8]>::to(&self.topic).payload(&change.json[..]);
             if let Some(subject) = &change.subject {
                 sent.push(send(&self.producer, record().key(subject))?);
@@ -210,19 +218,15 @@ impl ChangeLog for ChangeTopic {
                 }
             }
         }
-        for stored in try_join_all(sent)
-            .await
-            .map_err(|_| String::from("the producer has ended"))?
-        {
-            let stored = stored.map_err(|(error, _)| error.to_string())?;
+
+        let reports = try_join_all(sent).await;
+        for report in reports.map_err(|_| BrokerError::ProducerEnded)? {
+            let stored = report.map_err(|(error, _)| error)?;
             self.ends.insert(stored.partition, stored.offset + 1);
         }
-        if changes.is_empty()
-            || has_gap
-            || self
-                .committed
-                .is_none_or(|committed| committed.elapsed() >= COMMIT_EVERY)
-        {
+
+        let is_due = self.committed.is_none_or(|at| at.elapsed() >= COMMIT_EVERY);
+        if changes.is_empty() || has_gap || is_due {
             self.commit(position).await?;
         }
         Ok(())

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::assignments::{Assignments, Partition};
 use super::offsets::Offsets;
 use super::patterns::{self, is_pattern};
-use super::{KafkaSettings, WITHIN, apart};
+use super::{ANSWER_TIMEOUT, KafkaSettings, apart};
 use crate::backoff::Backoff;
 use crate::delivery::Deliveries;
 use crate::health::PartHealth;
@@ -40,7 +40,10 @@ const ERROR_FOR: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Partition, and offset within it.
-pub(super) type Place = (Partition, i64);
+pub(super) struct Place {
+    partition: Partition,
+    offset: i64,
+}
 
 type GroupConsumer = StreamConsumer<Assignments>;
 
@@ -60,6 +63,7 @@ pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaErr
             .iter()
             .map(|(name, value)| (*name, value.as_str())),
     );
+
     let mut config = settings.client(&defaults);
     // The position is committed from time to time, and only passes records with an outcome.
     config
@@ -74,20 +78,19 @@ pub(super) async fn run(
     consumer: GroupConsumer,
     settings: KafkaSettings,
     mut deliveries: Deliveries<Place>,
-    [brokers, group]: [PartHealth; 2],
+    brokers: PartHealth,
+    group: PartHealth,
     stop: CancellationToken,
 ) {
     let consumer = Arc::new(consumer);
-    if stop
-        .run_until_cancelled(join(&consumer, &settings, &brokers))
-        .await
-        .is_some()
-    {
+    let joining = join(&consumer, &settings, &brokers);
+    if stop.run_until_cancelled(joining).await.is_some() {
         tokio::select! {
-            () = pass_on(&consumer, &settings.group, &mut deliveries, &group, &stop) => {}
+            () = forward(&consumer, &settings.group, &mut deliveries, &group, &stop) => {}
             () = check(&consumer, &settings.topics, &brokers) => {}
         }
     }
+
     // Leaving the group waits for an answer.
     let _ = threads::run_blocking(move || {
         consumer.context().count_gaps(&*consumer);
@@ -107,24 +110,24 @@ async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &
     let from_start = reset.map_or(settings.from_start, |(_, to)| {
         matches!(&**to, "earliest" | "smallest" | "beginning")
     });
+
     let mut backoff = Backoff::default();
     loop {
-        let (consumer, settings) = (Arc::clone(consumer), settings.clone());
+        let consumer = Arc::clone(consumer);
+        let settings = settings.clone();
         let joined = apart(move || {
-            for topic in settings.topics.iter().filter(|_| !from_start) {
-                note_ends(&consumer, &settings, topic)?;
+            if !from_start {
+                for topic in &settings.topics {
+                    note_ends(&consumer, &settings, topic)?;
+                }
             }
-            consumer.subscribe(
-                &settings
-                    .topics
-                    .iter()
-                    .map(String::as_str)
-                    .collect::<Vec<_>>(),
-            )
+            let topics: Vec<_> = settings.topics.iter().map(String::as_str).collect();
+            consumer.subscribe(&topics)
         });
+
         match joined.await {
             Ok(()) => return,
-            Err(problem) => health.fails(&problem),
+            Err(error) => health.fails(&error.to_string()),
         }
         backoff.pause().await;
     }
@@ -135,9 +138,12 @@ fn note_ends(
     settings: &KafkaSettings,
     topic: &str,
 ) -> Result<(), KafkaError> {
-    let metadata =
-        consumer.fetch_metadata(Some(topic).filter(|topic| !is_pattern(topic)), WITHIN)?;
-    let (mut all, prefix) = (TopicPartitionList::new(), patterns::prefix(topic));
+    let metadata = consumer.fetch_metadata(
+        Some(topic).filter(|topic| !is_pattern(topic)),
+        ANSWER_TIMEOUT,
+    )?;
+    let mut all = TopicPartitionList::new();
+    let prefix = patterns::prefix(topic);
     for topic in metadata
         .topics()
         .iter()
@@ -150,6 +156,7 @@ fn note_ends(
     if all.count() == 0 {
         return Ok(());
     }
+
     // A client never finds the leaders of the topics that it leaves out, and a pattern lists them.
     let create = || {
         settings
@@ -158,20 +165,23 @@ fn note_ends(
             .create::<BaseConsumer>()
     };
     let of_all_topics = is_pattern(topic).then(create).transpose()?;
+
     // A partition with an offset needs no start, and its leader may be down.
-    for place in consumer.committed_offsets(all, WITHIN)?.elements() {
+    for place in consumer.committed_offsets(all, ANSWER_TIMEOUT)?.elements() {
         if !matches!(place.offset(), Offset::Offset(_)) {
             let (_, end) = match &of_all_topics {
                 Some(client) => {
-                    client.fetch_watermarks(place.topic(), place.partition(), WITHIN)?
+                    client.fetch_watermarks(place.topic(), place.partition(), ANSWER_TIMEOUT)?
                 }
-                None => consumer.fetch_watermarks(place.topic(), place.partition(), WITHIN)?,
+                None => {
+                    consumer.fetch_watermarks(place.topic(), place.partition(), ANSWER_TIMEOUT)?
+                }
             };
             consumer
                 .context()
                 .starts
                 .lock()
-                .entry((place.topic().into(), place.partition()))
+                .entry(Partition::new(place.topic(), place.partition()))
                 .or_insert(end);
         }
     }
@@ -184,11 +194,10 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
     loop {
         let mut problems = Vec::new();
         for topic in topics {
-            let (consumer, name) = (
-                Arc::clone(consumer),
-                Some(topic.clone()).filter(|topic| !is_pattern(topic)),
-            );
-            let asked = apart(move || consumer.fetch_metadata(name.as_deref(), WITHIN)).await;
+            let consumer = Arc::clone(consumer);
+            let name = Some(topic.clone()).filter(|topic| !is_pattern(topic));
+            let asked =
+                apart(move || consumer.fetch_metadata(name.as_deref(), ANSWER_TIMEOUT)).await;
             let problem = match asked {
                 Ok(_) if is_pattern(topic) => None,
                 Ok(found) => found
@@ -196,22 +205,26 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
                     .iter()
                     .find_map(|topic| topic.error())
                     .map(|error| format!("{error:?}")),
-                Err(error) => Some(error),
+                Err(error) => Some(error.to_string()),
             };
-            problems.extend(problem.map(|problem| format!("topic {topic}: {problem}")));
+            if let Some(problem) = problem {
+                problems.push(format!("topic {topic}: {problem}"));
+            }
         }
+
         if problems.is_empty() {
             health.works();
         } else {
             health.fails(&problems.join(", "));
         }
+
         let asking = Arc::clone(consumer);
         let _ = threads::run_blocking(move || asking.context().count_gaps(&*asking)).await;
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
-async fn pass_on(
+async fn forward(
     consumer: &Arc<GroupConsumer>,
     group: &str,
     deliveries: &mut Deliveries<Place>,
@@ -224,55 +237,63 @@ async fn pass_on(
         ..
     } = &**consumer.context();
     let mut partitions = HashMap::<Partition, Offsets>::new();
-    let (mut backoff, mut full_until) = (Backoff::default(), Deadline::after(FULL_MAX));
+    let mut backoff = Backoff::default();
+    let mut full_until = Deadline::after(FULL_MAX);
     // Time until which the last error counts, and whether it has ended all reading.
-    let (mut error_until, mut is_stuck) = (None::<Deadline>, false);
+    let mut error_until = None::<Deadline>;
+    let mut is_stuck = false;
     let mut looks = tokio::time::interval(LOOK_EVERY);
+
     while !(stop.is_cancelled() && deliveries.count() == 0) {
         let has_room = deliveries.has_room();
         if has_room {
             full_until = Deadline::after(FULL_MAX);
         }
         if has_room && is_paused.load(Ordering::Relaxed) {
-            is_paused.store(
-                consumer
-                    .assignment()
-                    .and_then(|all| consumer.resume(&all))
-                    .is_err(),
-                Ordering::Relaxed,
-            );
+            let resumed = consumer.assignment().and_then(|all| consumer.resume(&all));
+            is_paused.store(resumed.is_err(), Ordering::Relaxed);
         }
+
         let reads = has_room || is_paused.load(Ordering::Relaxed);
         tokio::select! {
-            (partition, offset) = deliveries.settled() => {
+            Place { partition, offset } = deliveries.settled() => {
                 let position = partitions.entry(partition.clone()).or_default().settle(offset);
                 // Fails if the partition belongs to another bridge by now. The call adds 1.
-                let _ = consumer.store_offset(&partition.0, partition.1, position - 1);
+                let _ = consumer.store_offset(&partition.topic, partition.number, position - 1);
             }
             // Paused partitions have no records, but reading them shows that this consumer lives.
             record = consumer.recv(), if reads && !is_stuck && !stop.is_cancelled() => match record {
                 Ok(record) => {
-                    let partition = (Arc::from(record.topic()), record.partition());
-                    consumer.context().note_read(&partition, record.offset());
-                    partitions.entry(partition.clone()).or_default().begin(record.offset());
-                    deliveries.add(received(&record, group), (partition, record.offset()));
-                    (backoff, error_until) = (Backoff::default(), None);
+                    let partition = Partition::new(record.topic(), record.partition());
+                    let offset = record.offset();
+                    consumer.context().note_read(&partition, offset);
+                    partitions.entry(partition.clone()).or_default().begin(offset);
+                    deliveries.add(received(&record, group), Place { partition, offset });
+
+                    backoff = Backoff::default();
+                    error_until = None;
                 }
                 Err(error) => {
                     // The library passes over records that it can't decompress.
                     is_stuck = error.rdkafka_error_code() == Some(RDKafkaErrorCode::NotImplemented);
-                    let cause = if is_stuck { "; records with Zstandard need the feature kafka-zstd" } else { "" };
+                    let cause = if is_stuck {
+                        "; records with Zstandard need the feature kafka-zstd"
+                    } else {
+                        ""
+                    };
                     health.fails(&format!("{error}{cause}"));
                     error_until = Some(Deadline::after(ERROR_FOR));
                     backoff.pause().await;
                 }
             },
             () = full_until.passed(), if !reads => {
-                is_paused.store(consumer.assignment().and_then(|all| consumer.pause(&all)).is_ok(), Ordering::Relaxed);
+                let paused = consumer.assignment().and_then(|all| consumer.pause(&all));
+                is_paused.store(paused.is_ok(), Ordering::Relaxed);
                 full_until = Deadline::after(FULL_MAX);
             }
             _ = looks.tick() => {
-                if is_member.load(Ordering::Relaxed) && !is_stuck && error_until.is_none_or(|until| until.has_passed()) {
+                let has_error = is_stuck || error_until.is_some_and(|until| !until.has_passed());
+                if is_member.load(Ordering::Relaxed) && !has_error {
                     health.works();
                 }
             }
@@ -282,13 +303,16 @@ async fn pass_on(
 }
 
 fn received(record: &BorrowedMessage<'_>, group: &str) -> Message {
-    let (topic, partition, offset) = (record.topic(), record.partition(), record.offset());
+    let topic = record.topic();
+    let partition = record.partition();
+    let offset = record.offset();
     // A topic that was deleted and created again has the same offsets, with other times.
     let time = record.timestamp().to_millis().unwrap_or_default();
     let headers = record
         .headers()
         .into_iter()
         .flat_map(|headers| headers.iter());
+
     Message {
         channel: topic.into(),
         place: format!("{partition}/{offset}"),

@@ -20,13 +20,14 @@ use switchboard_runtime::threads;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::delivery::{BuryFn, DeadLetter, Deliveries, DeliveryLimits};
+use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits};
+use crate::error::{BrokerError, DeadLetterError};
 use crate::message::Content;
-use crate::{Bridge, DRAIN, changes};
+use crate::{Bridge, DRAIN_TIMEOUT, changes};
 use change_topic::ChangeTopic;
 
 /// Longest wait for an answer of the brokers.
-const WITHIN: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sources and targets in Kafka.
 #[derive(Clone)]
@@ -61,16 +62,18 @@ impl fmt::Debug for KafkaSettings {
 /// # Errors
 /// The number of a line of another form.
 pub fn properties(text: &str) -> Result<Vec<(String, String)>, String> {
-    let lines = text
-        .lines()
-        .enumerate()
-        .map(|(number, line)| (number + 1, line.trim()));
-    let meant = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let pair = |(number, line): (usize, &str)| match line.split_once('=') {
-        Some((name, value)) => Ok((name.trim().to_owned(), value.trim().to_owned())),
-        None => Err(format!("line {number} is not of the form name=value")),
-    };
-    meant.map(pair).collect()
+    let mut properties = Vec::new();
+    for (index, line) in text.lines().map(str::trim).enumerate() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+
+        let Some((name, value)) = line.split_once('=') else {
+            return Err(format!("line {} is not of the form name=value", index + 1));
+        };
+        properties.push((name.trim().to_owned(), value.trim().to_owned()));
+    }
+    Ok(properties)
 }
 
 impl KafkaSettings {
@@ -98,13 +101,16 @@ impl KafkaSettings {
         config.set("enable.idempotence", "true").create()
     }
 
-    fn bury(&self) -> Result<Option<BuryFn>, KafkaError> {
+    fn dead_letter_fn(&self) -> Result<Option<DeadLetterFn>, KafkaError> {
         let Some(topic) = &self.dead_letters else {
             return Ok(None);
         };
-        let (topic, producer) = (Arc::<str>::from(topic.as_str()), self.producer()?);
+
+        let topic = Arc::<str>::from(topic.as_str());
+        let producer = self.producer()?;
         Ok(Some(Arc::new(move |letter| {
-            let (topic, producer) = (Arc::clone(&topic), producer.clone());
+            let topic = Arc::clone(&topic);
+            let producer = producer.clone();
             async move { store(&producer, &topic, &letter).await }.boxed()
         })))
     }
@@ -112,52 +118,52 @@ impl KafkaSettings {
 
 /// Stores a dead letter: the record as it was, with its origin and the reason in headers. Of a
 /// record that is too large for the topic, only these headers and its size are stored.
-async fn store(producer: &FutureProducer, topic: &str, letter: &DeadLetter) -> Result<(), String> {
+async fn store(
+    producer: &FutureProducer,
+    topic: &str,
+    letter: &DeadLetter,
+) -> Result<(), DeadLetterError> {
     let DeadLetter { message, reason } = letter;
     let mut headers = OwnedHeaders::new();
     let own = [
         ("dead-reason", reason.as_bytes()),
         ("dead-topic", message.channel.as_bytes()),
+        ("dead-offset", message.place.as_bytes()),
     ];
-    let own = own
-        .into_iter()
-        .chain([("dead-offset", message.place.as_bytes())]);
     for (key, value) in own {
         headers = headers.insert(Header {
             key,
             value: Some(value),
         });
     }
+
     let Content::Payload(payload) = &message.content else {
         return Ok(());
     };
-    let add = |all: OwnedHeaders, (key, value): &(String, Vec<u8>)| {
-        all.insert(Header {
+    let mut all = headers.clone();
+    for (key, value) in &message.headers {
+        all = all.insert(Header {
             key,
             value: Some(value),
-        })
-    };
-    let all = message.headers.iter().fold(headers.clone(), add);
+        });
+    }
     let mut record = FutureRecord::<[u8], [u8]>::to(topic)
         .payload(payload)
         .headers(all);
     record.key = message.key.as_deref();
-    let stored = match producer.send(record, WITHIN).await {
+
+    let stored = match producer.send(record, ANSWER_TIMEOUT).await {
         Err((KafkaError::MessageProduction(RDKafkaErrorCode::MessageSizeTooLarge), _)) => {
             let headers = headers.insert(Header {
                 key: "dead-omitted-bytes",
                 value: Some(&payload.len().to_string()),
             });
-            producer
-                .send(
-                    FutureRecord::<[u8], [u8]>::to(topic).headers(headers),
-                    WITHIN,
-                )
-                .await
+            let record = FutureRecord::<[u8], [u8]>::to(topic).headers(headers);
+            producer.send(record, ANSWER_TIMEOUT).await
         }
         stored => stored,
     };
-    stored.map(drop).map_err(|(error, _)| error.to_string())
+    stored.map(drop).map_err(|(error, _)| error.into())
 }
 
 /// Runs the bridge until `stop`, and finishes what is under way.
@@ -165,39 +171,37 @@ pub(crate) async fn run(
     settings: KafkaSettings,
     bridge: Bridge,
     stop: CancellationToken,
-) -> Result<(), String> {
-    let unusable = |error: KafkaError| format!("the settings for Kafka can't be used: {error}");
+) -> Result<(), BrokerError> {
     let mut tasks = JoinSet::new();
     if !settings.topics.is_empty() {
-        let deliveries = Deliveries::new(
-            bridge.outlet(settings.bury().map_err(unusable)?),
-            DeliveryLimits::shared(1),
-        );
-        let consumer = consumer::create(&settings).map_err(unusable)?;
-        let parts = [
-            format!("Kafka {}", settings.brokers),
-            format!("group {}", settings.group),
-        ];
-        let health = parts.map(|name| bridge.health.part(name));
+        let store_dead_letter = settings
+            .dead_letter_fn()
+            .map_err(BrokerError::KafkaSettings)?;
+        let deliveries = Deliveries::new(bridge.sink(store_dead_letter), DeliveryLimits::shared(1));
+        let consumer = consumer::create(&settings).map_err(BrokerError::KafkaSettings)?;
         tasks.spawn(consumer::run(
             consumer,
             settings.clone(),
             deliveries,
-            health,
+            bridge.health.part(format!("Kafka {}", settings.brokers)),
+            bridge.health.part(format!("group {}", settings.group)),
             stop.clone(),
         ));
     }
+
     if let Some(topic) = &settings.changes_to {
-        let log = ChangeTopic::new(&settings, topic).map_err(unusable)?;
+        let log = ChangeTopic::new(&settings, topic).map_err(BrokerError::KafkaSettings)?;
         let health = bridge.health.part(format!("changes to {topic}"));
-        let (bridge, stop) = (bridge.clone(), stop.clone());
+        let bridge = bridge.clone();
+        let stop = stop.clone();
         tasks.spawn(
             async move { changes::copy(log, &bridge.api, &bridge.changes, health, stop).await },
         );
     }
+
     stop.cancelled().await;
     let ended = async { while tasks.join_next().await.is_some() {} };
-    if Deadline::after(DRAIN).limit(ended).await.is_err() {
+    if Deadline::after(DRAIN_TIMEOUT).limit(ended).await.is_err() {
         tracing::warn!("some messages are not pushed yet; Kafka gives them to the next bridge");
     }
     tasks.shutdown().await;
@@ -207,11 +211,8 @@ pub(crate) async fn run(
 /// Runs a blocking call of librdkafka apart from the async threads.
 async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, KafkaError> + Send + 'static,
-) -> Result<T, String> {
-    threads::run_blocking(work)
-        .await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())
+) -> Result<T, BrokerError> {
+    Ok(threads::run_blocking(work).await??)
 }
 
 #[cfg(test)]

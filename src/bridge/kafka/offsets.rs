@@ -37,7 +37,9 @@ mod tests {
     #[test]
     fn a_position_never_passes_a_record_without_an_outcome() {
         let mut offsets = Offsets::default();
-        (5..9).for_each(|offset| offsets.begin(offset));
+        for offset in 5..9 {
+            offsets.begin(offset);
+        }
         assert_eq!(
             [6, 5, 8, 7].map(|offset| offsets.settle(offset)),
             [5, 7, 7, 9]
@@ -47,7 +49,9 @@ mod tests {
     #[test]
     fn a_partition_that_comes_back_goes_on_where_it_was_committed() {
         let mut offsets = Offsets::default();
-        (5..9).for_each(|offset| offsets.begin(offset));
+        for offset in 5..9 {
+            offsets.begin(offset);
+        }
         offsets.begin(6);
         assert_eq!(offsets.settle(8), 6, "an outcome from before");
         offsets.begin(7);

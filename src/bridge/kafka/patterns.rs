@@ -15,12 +15,13 @@ pub(super) fn is_pattern(topic: &str) -> bool {
     topic.starts_with('^')
 }
 
-/// Properties of the consumer. A pattern that matched the dead letters would bury each of them
+/// Properties of the consumer. A pattern that matched the dead letters would store each of them
 /// again, without end.
 pub(super) fn properties(settings: &KafkaSettings) -> Vec<(&'static str, String)> {
     if !settings.topics.iter().any(|topic| is_pattern(topic)) {
         return Vec::new();
     }
+
     let dead_letters = settings
         .dead_letters
         .iter()
@@ -36,14 +37,15 @@ pub(super) fn properties(settings: &KafkaSettings) -> Vec<(&'static str, String)
     {
         left_out.push(INTERNAL.to_owned());
     }
-    let blacklist = (!left_out.is_empty()).then(|| (LEFT_OUT, left_out.join(",")));
-    [(
+
+    let mut properties = vec![(
         "topic.metadata.refresh.interval.ms",
         LOOK_EVERY_MS.to_owned(),
-    )]
-    .into_iter()
-    .chain(blacklist)
-    .collect()
+    )];
+    if !left_out.is_empty() {
+        properties.push((LEFT_OUT, left_out.join(",")));
+    }
+    properties
 }
 
 /// Text with which every name begins that matches a topic or a pattern.
@@ -54,12 +56,14 @@ pub(super) fn prefix(topic: &str) -> &str {
     if expression.contains('|') {
         return "";
     }
+
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let (plain, rest) = expression.split_at(
         expression
             .find(|c| !is_plain(c))
             .unwrap_or(expression.len()),
     );
+
     // These make the character before them optional.
     if rest.starts_with(['*', '?', '{']) {
         &plain[..plain.len().saturating_sub(1)]

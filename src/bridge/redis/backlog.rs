@@ -100,18 +100,19 @@ impl Backlog {
     pub(super) fn add(&mut self, mut message: Message) -> bool {
         let number = self.next;
         self.next += 1;
+
         while self.entries.len() >= self.limits.messages || self.bytes >= self.limits.bytes {
             // The reader is pushing the oldest messages. Its successor needs the newest ones.
             let Some(&oldest) = self.entries.keys().next().filter(|_| !self.is_read) else {
                 return false;
             };
             self.settle(oldest);
-            self.evicted = if self.evicted.is_empty() {
-                oldest
-            } else {
-                self.evicted.start
-            }..oldest + 1;
+            if self.evicted.is_empty() {
+                self.evicted.start = oldest;
+            }
+            self.evicted.end = oldest + 1;
         }
+
         let start = self
             .starts
             .back()
@@ -119,6 +120,7 @@ impl Backlog {
         message.identity = start.map_or_else(random::nonce, |(mark, first)| {
             format!("{mark}\n{}", number - first)
         });
+
         self.bytes += message.size();
         self.entries.insert(
             number,
@@ -140,10 +142,9 @@ impl Backlog {
 
     /// Removes a message that has an outcome.
     pub(super) fn settle(&mut self, number: u64) {
-        self.bytes -= self
-            .entries
-            .remove(&number)
-            .map_or(0, |entry| entry.message.size());
+        if let Some(entry) = self.entries.remove(&number) {
+            self.bytes -= entry.message.size();
+        }
     }
 
     /// Place before which all messages have an outcome.
@@ -166,6 +167,7 @@ impl Backlog {
         else {
             return;
         };
+
         // This bridge may have lost its subscription before the place.
         let end = self
             .starts
@@ -191,6 +193,7 @@ impl Backlog {
     /// Makes this bridge the reader. Returns the number of evicted messages that may not be pushed.
     pub(super) fn take_over(&mut self) -> u64 {
         self.is_read = true;
+
         // The former reader may have pushed these under other identities.
         let unplaced: Vec<u64> = self
             .entries
@@ -201,6 +204,7 @@ impl Backlog {
         for number in unplaced {
             self.settle(number);
         }
+
         let evicted = std::mem::take(&mut self.evicted);
         evicted.end.saturating_sub(evicted.start)
     }
@@ -235,7 +239,8 @@ mod tests {
 
     #[test]
     fn a_successor_has_what_the_reader_has_not_settled_under_the_same_identities() {
-        let (mut reader, mut successor) = (backlog(10, "a"), backlog(10, "b"));
+        let mut reader = backlog(10, "a");
+        let mut successor = backlog(10, "b");
         reader.take_over();
         reader.add(message("before"));
         reader.mark(Some("b".into()));

@@ -5,6 +5,7 @@ use redis::{RedisError, cmd};
 
 use super::server::{Connection, RedisServer};
 use crate::changes::{Change, ChangeLog, Position};
+use crate::error::BrokerError;
 
 const SCRIPT: &str = include_str!("append.lua");
 
@@ -39,6 +40,7 @@ impl ChangeStream {
 
     async fn append(&mut self, changes: &[Change], position: &str) -> Result<bool, RedisError> {
         let connection = self.server.reuse(&mut self.connection).await?;
+
         let mut script = cmd("EVAL");
         script
             .arg(SCRIPT)
@@ -53,6 +55,7 @@ impl ChangeStream {
                 script.arg(name).arg(value);
             }
         }
+
         let is_appended = connection.send(&script).await?;
         self.connection = Some(connection);
         Ok(is_appended)
@@ -64,16 +67,12 @@ impl ChangeLog for ChangeStream {
         self.has_entries
     }
 
-    async fn position(&mut self) -> Result<Option<Position>, String> {
-        let connection = self
-            .server
-            .reuse(&mut self.connection)
-            .await
-            .map_err(|error| error.to_string())?;
+    async fn position(&mut self) -> Result<Option<Position>, BrokerError> {
+        let connection = self.server.reuse(&mut self.connection).await?;
         let read = connection
             .send::<Option<String>>(cmd("GET").arg(self.position_key()))
             .await;
-        self.found = read.map_err(|error| error.to_string())?.unwrap_or_default();
+        self.found = read?.unwrap_or_default();
         if self.found.is_empty() {
             // A user without the right to count still gets its changes.
             self.has_entries = connection
@@ -82,25 +81,21 @@ impl ChangeLog for ChangeStream {
                 .is_ok_and(|length| length > 0);
         }
         self.connection = Some(connection);
+
         if self.found.is_empty() {
             Ok(None)
         } else {
-            self.found.parse().map(Some)
+            Ok(Some(self.found.parse()?))
         }
     }
 
-    async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), String> {
+    async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), BrokerError> {
         let position = position.to_string();
-        match self.append(changes, &position).await {
-            Ok(true) => {
-                self.found = position;
-                Ok(())
-            }
-            Ok(false) => Err(format!(
-                "{:?} has another position, because another writer has changed it",
-                self.key
-            )),
-            Err(error) => Err(error.to_string()),
+        if !self.append(changes, &position).await? {
+            return Err(BrokerError::OtherWriter(self.key.clone()));
         }
+
+        self.found = position;
+        Ok(())
     }
 }

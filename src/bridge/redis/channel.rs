@@ -31,8 +31,9 @@ impl ChannelReader {
     pub(super) fn new(subscription: Arc<Subscription>, lease: LeaseEnd) -> Self {
         let evicted = subscription.backlog.lock().take_over();
         if evicted > 0 {
-            subscription.dropped(evicted);
+            subscription.count_dropped(evicted);
         }
+
         Self {
             subscription,
             lease,
@@ -53,23 +54,27 @@ impl ChannelReader {
                 tokio::time::sleep(REPORT_EVERY).await;
             }
         };
+
         tokio::select! {
-            () = self.pass_on(deliveries, &stop) => {}
+            () = self.forward(deliveries, &stop) => {}
             () = reports => {}
         }
+
         // Without this report the successor repeats some pushes.
         let _ = Deadline::after(LAST_WITHIN).limit(reporter.report()).await;
     }
 
-    async fn pass_on(&self, mut deliveries: Deliveries<u64>, stop: &CancellationToken) {
+    async fn forward(&self, mut deliveries: Deliveries<u64>, stop: &CancellationToken) {
         let Subscription {
             backlog, arrival, ..
         } = &*self.subscription;
-        let mut last = std::pin::pin!(self.last(stop));
-        let (mut next, mut end) = (0, None);
+        let mut last = std::pin::pin!(self.end_after_stop(stop));
+        let mut next = 0;
+        let mut end = None;
+
         loop {
             // Messages wait while Redis stalls, until it says who the reader is.
-            if self.lease.is_ahead() {
+            if self.lease.is_valid() {
                 let until = end.unwrap_or(u64::MAX).min(backlog.lock().end()).max(next);
                 let messages = backlog.lock().messages(next..until);
                 for (number, message) in messages {
@@ -80,10 +85,11 @@ impl ChannelReader {
             if end.is_some_and(|end| next >= end) && deliveries.count() == 0 {
                 return;
             }
+
             tokio::select! {
                 number = deliveries.settled() => backlog.lock().settle(number),
                 () = arrival.notified() => {}
-                () = tokio::time::sleep(REPORT_EVERY), if !self.lease.is_ahead() => {}
+                () = tokio::time::sleep(REPORT_EVERY), if !self.lease.is_valid() => {}
                 number = &mut last, if end.is_none() => end = Some(number),
             }
         }
@@ -91,8 +97,9 @@ impl ChannelReader {
 
     /// Waits for `stop`, and returns the number after the messages that were published until then.
     /// Every bridge that can take over has subscribed by that time.
-    async fn last(&self, stop: &CancellationToken) -> u64 {
+    async fn end_after_stop(&self, stop: &CancellationToken) -> u64 {
         stop.cancelled().await;
+
         let subscription = &self.subscription;
         let arrived = async {
             let mark = subscription
@@ -107,6 +114,7 @@ impl ChannelReader {
             // Without Redis nothing more arrives.
             let _ = Deadline::after(LAST_WITHIN).limit(arrived).await;
         }
+
         subscription.backlog.lock().end()
     }
 }
@@ -130,9 +138,12 @@ impl Reporter<'_> {
         let Some(place) = place.filter(|place| self.reported.as_ref() != Some(place)) else {
             return Ok(());
         };
+
         let connection = self.subscription.server.reuse(&mut self.connection).await?;
         self.subscription.report(&connection, &place).await?;
-        (self.connection, self.reported) = (Some(connection), Some(place));
+
+        self.connection = Some(connection);
+        self.reported = Some(place);
         Ok(())
     }
 }

@@ -10,20 +10,27 @@ pub(super) fn covers(name: &str, channel: &[u8]) -> bool {
     if !is_pattern(name) {
         return name.as_bytes() == channel;
     }
-    let (mut pattern, mut text) = (name.as_bytes(), channel);
+
+    let mut pattern = name.as_bytes();
+    let mut text = channel;
     // Pattern after the last `*`, and the text from which it was tried.
     let mut star: Option<(&[u8], &[u8])> = None;
     while let [byte, later @ ..] = text {
         if let [b'*', rest @ ..] = pattern {
-            (pattern, star) = (rest, Some((rest, text)));
+            pattern = rest;
+            star = Some((rest, text));
         } else if let Some(rest) = after(pattern, *byte) {
-            (pattern, text) = (rest, later);
+            pattern = rest;
+            text = later;
         } else if let Some((rest, [_, tried @ ..])) = star {
-            (pattern, text, star) = (rest, tried, Some((rest, tried)));
+            pattern = rest;
+            text = tried;
+            star = Some((rest, tried));
         } else {
             return false;
         }
     }
+
     pattern.iter().all(|byte| *byte == b'*')
 }
 
@@ -48,7 +55,8 @@ fn after_class(mut class: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
             [from, b'-', to, rest @ ..] => ((*from.min(to)..=*from.max(to)).contains(&byte), rest),
             [member, rest @ ..] => (*member == byte, rest),
         };
-        (found, class) = (found || is_member, rest);
+        found |= is_member;
+        class = rest;
     }
 }
 

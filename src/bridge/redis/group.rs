@@ -22,11 +22,33 @@ pub(super) const CONSUMER: &str = "switchboard-bridge";
 const CLAIM_AFTER: Duration = Duration::from_secs(60);
 
 /// Id of an entry: time and sequence number.
-type EntryId = (u64, u64);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct EntryId {
+    ms: u64,
+    n: u64,
+}
 
-fn entry_id(text: &str) -> EntryId {
-    let (ms, n) = text.split_once('-').unwrap_or_default();
-    (ms.parse().unwrap_or(0), n.parse().unwrap_or(0))
+impl EntryId {
+    const ZERO: Self = Self { ms: 0, n: 0 };
+
+    fn parse(text: &str) -> Self {
+        let (ms, n) = text.split_once('-').unwrap_or_default();
+        Self {
+            ms: ms.parse().unwrap_or(0),
+            n: n.parse().unwrap_or(0),
+        }
+    }
+
+    /// Largest id before this one.
+    fn previous(self) -> Self {
+        match self.n.checked_sub(1) {
+            Some(n) => Self { n, ..self },
+            None => Self {
+                ms: self.ms.saturating_sub(1),
+                n: u64::MAX,
+            },
+        }
+    }
 }
 
 /// Answer of `survey.lua`.
@@ -56,7 +78,7 @@ impl Position {
                 known.after
             }
             // The stream is another one with the same name.
-            (None, _) => (0, 0),
+            (None, _) => EntryId::ZERO,
         };
         Self {
             after,
@@ -117,10 +139,9 @@ impl Group {
             .arg(CONSUMER)
             .arg(u8::from(is_reader))
             .arg(CLAIM_AFTER.as_millis().to_string());
-        let (last, added, delivered, oldest_pending, lag, trimmed, claimed) = match connection
-            .send::<Answer>(&script)
-            .await
-        {
+
+        let answer = connection.send::<Answer>(&script).await;
+        let (last, added, delivered, oldest_pending, lag, trimmed, claimed) = match answer {
             Ok(answer) => answer,
             Err(error) if error.code().is_some() => {
                 if self.refusals.is_due() {
@@ -129,24 +150,24 @@ impl Group {
                 return Ok(());
             }
             Err(error) => {
+                // The script may have claimed entries before its answer was lost.
                 self.has_claimed.store(true, Ordering::Relaxed);
                 return Err(error);
             }
         };
-        let before = |(ms, n): EntryId| {
-            n.checked_sub(1)
-                .map_or((ms.saturating_sub(1), u64::MAX), |n| (ms, n))
+
+        let confirmed = match oldest_pending {
+            Some(id) => Some(EntryId::parse(&id).previous()),
+            None => delivered.as_deref().map(EntryId::parse),
         };
-        let confirmed = oldest_pending
-            .map(|id| before(entry_id(&id)))
-            .or(delivered.map(|id| entry_id(&id)));
         let survey = Survey {
-            last: entry_id(&last),
+            last: EntryId::parse(&last),
             added,
             confirmed,
         };
         let mut position = self.position.lock();
         *position = Some(Position::next(*position, &survey, self.from_start));
+
         if lag >= 0 {
             gauge!("switchboard_bridge_lag", "source" => Arc::clone(&self.stream))
                 .set(u32::try_from(lag).unwrap_or(u32::MAX));
@@ -155,12 +176,12 @@ impl Group {
             tracing::info!(stream = %self.stream, claimed, "the bridge takes entries that other consumers have left");
             self.has_claimed.store(true, Ordering::Relaxed);
         }
-        self.trimmed(trimmed);
+        self.count_trimmed(trimmed);
         Ok(())
     }
 
     /// Counts entries that left the stream before they had an outcome.
-    pub(super) fn trimmed(&self, count: u64) {
+    pub(super) fn count_trimmed(&self, count: u64) {
         if count > 0 {
             Outcome::Trimmed.count(count);
             if self.losses.is_due() {
@@ -172,7 +193,7 @@ impl Group {
     /// Notes that the group exists, for a server that refuses surveys.
     pub(super) fn exists(&self) {
         self.position.lock().get_or_insert(Position {
-            after: (0, 0),
+            after: EntryId::ZERO,
             added: 0,
         });
     }
@@ -181,9 +202,10 @@ impl Group {
     pub(super) async fn create(&self, connection: &Connection) -> RedisResult<()> {
         self.survey(connection, true).await?;
         let begin = match *self.position.lock() {
-            Some(Position { after: (ms, n), .. }) => format!("{ms}-{n}"),
+            Some(Position { after, .. }) => format!("{}-{}", after.ms, after.n),
             None => String::from(if self.from_start { "0" } else { "$" }),
         };
+
         let mut command = cmd("XGROUP");
         command
             .arg("CREATE")
@@ -198,6 +220,7 @@ impl Group {
             Err(error) if error.code() == Some("BUSYGROUP") => {}
             Err(error) => return Err(error),
         }
+
         self.survey(connection, true).await
     }
 
@@ -233,12 +256,12 @@ mod tests {
     #[test]
     fn a_missing_group_begins_where_the_bridge_knew_it() {
         let missing = |last, added| Survey {
-            last: (last, 0),
+            last: EntryId { ms: last, n: 0 },
             added,
             confirmed: None,
         };
         let known = Some(Position {
-            after: (50, 0),
+            after: EntryId { ms: 50, n: 0 },
             added: 10,
         });
         for (known, survey, from_start, after, why) in [
@@ -262,7 +285,7 @@ mod tests {
         ] {
             assert_eq!(
                 Position::next(known, &survey, from_start).after,
-                (after, 0),
+                EntryId { ms: after, n: 0 },
                 "{why}"
             );
         }

@@ -30,21 +30,24 @@ pub(super) struct LeaseEnd(Arc<Lock<Option<Instant>>>);
 
 impl LeaseEnd {
     /// Whether no other bridge can have taken over.
-    pub(super) fn is_ahead(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         self.0.lock().is_some_and(|end| Instant::now() < end)
     }
 }
 
 /// Source, and whether this bridge reads it.
-pub(super) type SourceUse<'a> = (&'a str, bool);
+pub(super) struct SourceUse<'a> {
+    pub(super) name: &'a str,
+    pub(super) is_read: bool,
+}
 
 /// Sources that this bridge owns, and the fair number for one bridge.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Share {
     pub(super) fair: usize,
     pub(super) own: Vec<String>,
-    /// Whether a bridge of `15d2877` runs, which reports no places in channels.
-    pub(super) has_silent_bridge: bool,
+    /// Whether a bridge of an earlier build runs, which reports no places in channels.
+    pub(super) has_legacy_bridge: bool,
     /// End of the lease.
     until: Instant,
 }
@@ -69,6 +72,7 @@ impl Leases {
         // Keys with equal braces are on the same node of a Redis cluster.
         let keys =
             ["bridges", "owners", &peers].map(|name| format!("{{switchboard:{group}}}:{name}"));
+
         Self {
             server,
             connection: None,
@@ -82,19 +86,21 @@ impl Leases {
     pub(super) async fn renew(&mut self, sources: &[SourceUse<'_>]) -> RedisResult<Share> {
         let began = Instant::now();
         let answer = self.run(LEASE, sources).await?;
+
         let mut parts = answer.into_iter();
         let fair = match parts.next() {
             Some(Value::Int(fair)) => usize::try_from(fair).unwrap_or(1),
             _ => 1,
         };
-        let has_silent_bridge = parts.next() != Some(Value::Int(0));
+        let has_legacy_bridge = parts.next() != Some(Value::Int(0));
         let own = parts
             .filter_map(|source| redis::from_redis_value(source).ok())
             .collect();
+
         Ok(Share {
             fair,
             own,
-            has_silent_bridge,
+            has_legacy_bridge,
             until: began + LEASE,
         })
     }
@@ -114,6 +120,7 @@ impl Leases {
             Some(connection) => connection,
             None => self.server.connect_for(LEASE - RENEW_EVERY).await?,
         };
+
         let mut script = cmd("EVAL");
         script
             .arg(SCRIPT)
@@ -121,9 +128,10 @@ impl Leases {
             .arg(&self.keys)
             .arg(&self.id)
             .arg(lease.as_millis().to_string());
-        for (source, is_read) in sources {
-            script.arg(source).arg(u8::from(*is_read));
+        for source in sources {
+            script.arg(source.name).arg(u8::from(source.is_read));
         }
+
         let answer = connection.send(&script).await?;
         self.connection = Some(connection);
         Ok(answer)

@@ -1,6 +1,6 @@
 //! Bridge of Redis: streams and channels as pushes, and changes into a stream.
 //!
-//! - `address`, `server`: URLs and connections; `leases`: the one reader of each source
+//! - `server`: URLs and connections; `leases`: the one reader of each source
 //! - `group`, `stream`: what every bridge knows of a stream, and its reader
 //! - `subscription`, `backlog`, `glob`, `channel`: the same for a channel
 //! - `change_stream`: changes of the directory
@@ -32,14 +32,15 @@ use tokio_util::sync::CancellationToken;
 pub use server::RedisServer;
 
 use crate::changes;
-use crate::delivery::{BuryFn, DeadLetter, Deliveries, DeliveryLimits};
+use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits};
+use crate::error::explained;
 use crate::message::Content;
-use crate::{Bridge, DRAIN};
+use crate::{Bridge, DRAIN_TIMEOUT};
 use change_stream::ChangeStream;
 use channel::ChannelReader;
 use group::Group;
 use leases::{Leases, RENEW_EVERY, Share, SourceUse};
-use server::{Connection, explained};
+use server::Connection;
 use subscription::Subscription;
 
 /// Sources and targets in Redis.
@@ -104,6 +105,7 @@ impl RedisSettings {
             .streams
             .iter()
             .map(|key| Source::Stream(Arc::new(Group::new(key, &self.group, self.from_start))));
+
         let all = channels
             .chain(streams)
             .chain(self.changes_to.iter().cloned().map(Source::Changes));
@@ -111,17 +113,21 @@ impl RedisSettings {
     }
 
     /// Function that stores dead letters.
-    fn bury(&self) -> Option<BuryFn> {
+    fn dead_letter_fn(&self) -> Option<DeadLetterFn> {
         let key: Arc<str> = self.dead_letters.as_deref()?.into();
         let connection = Arc::<Mutex<Option<Connection>>>::default();
         // Each letter is repeated by itself, and a server that is out of memory refuses all of
         // them.
         let attempts = Arc::<AttemptLimit<String>>::default();
-        let (server, entries_max) = (self.server.clone(), self.entries_max);
+        let server = self.server.clone();
+        let entries_max = self.entries_max;
+
         Some(Arc::new(move |letter| {
-            let (key, connection, server) =
-                (Arc::clone(&key), Arc::clone(&connection), server.clone());
+            let key = Arc::clone(&key);
+            let connection = Arc::clone(&connection);
+            let server = server.clone();
             let attempts = Arc::clone(&attempts);
+
             let stored = async move {
                 let mut connection = connection.lock().await;
                 let own = server.reuse(&mut connection).await?;
@@ -130,12 +136,7 @@ impl RedisSettings {
                 *connection = Some(own);
                 Ok(())
             };
-            async move {
-                server::limited(&attempts, stored)
-                    .await
-                    .map_err(|error| explained(&error))
-            }
-            .boxed()
+            async move { Ok(server::limited(&attempts, stored).await?) }.boxed()
         }))
     }
 }
@@ -159,8 +160,11 @@ fn letter_command(
         .arg("dead:channel")
         .arg(&*message.channel);
     command.arg("dead:id").arg(&message.place);
+
     match &message.content {
-        Content::Payload(payload) => drop(command.arg("payload").arg(payload)),
+        Content::Payload(payload) => {
+            command.arg("payload").arg(payload);
+        }
         Content::Fields(fields) => {
             for (name, value) in fields {
                 command.arg(name).arg(value);
@@ -173,7 +177,13 @@ fn letter_command(
 /// Sources that this bridge reads.
 struct SourceReaders {
     tasks: JoinSet<()>,
-    sources: BTreeMap<String, (CancellationToken, AbortHandle)>,
+    sources: BTreeMap<String, ReaderHandle>,
+}
+
+struct ReaderHandle {
+    /// Lets the reader settle what it has read, and end.
+    stop: CancellationToken,
+    task: AbortHandle,
 }
 
 impl SourceReaders {
@@ -186,34 +196,41 @@ impl SourceReaders {
                 tracing::error!(%error, "a source panicked, and begins again");
             }
         }
-        self.sources.retain(|_, (_, task)| !task.is_finished());
+        self.sources.retain(|_, reader| !reader.task.is_finished());
     }
 
     /// Aborts the readers of sources that another bridge reads now.
-    fn keep(&mut self, share: &Share) {
-        self.sources.retain(|name, (_, task)| {
-            share.own.contains(name) || {
-                task.abort();
-                false
+    fn abort_lost(&mut self, share: &Share) {
+        self.sources.retain(|name, reader| {
+            let is_own = share.own.contains(name);
+            if !is_own {
+                reader.task.abort();
             }
+            is_own
         });
     }
 
     /// Stops one reader if this bridge has too many, so that a new bridge gets a part of the work.
     fn shed(&self, share: &Share) {
-        let mut staying = self.sources.values().filter(|(own, _)| !own.is_cancelled());
+        let mut staying = self
+            .sources
+            .values()
+            .filter(|reader| !reader.stop.is_cancelled());
         if staying.clone().count() > share.fair
-            && let Some((own, _)) = staying.next_back()
+            && let Some(reader) = staying.next_back()
         {
-            own.cancel();
+            reader.stop.cancel();
         }
     }
 
-    /// Lets the sources settle what they have read, within [`DRAIN`].
+    /// Lets the sources settle what they have read, within [`DRAIN_TIMEOUT`].
     async fn finish(&mut self) {
-        self.sources.values().for_each(|(stop, _)| stop.cancel());
+        for reader in self.sources.values() {
+            reader.stop.cancel();
+        }
+
         let ended = async { while self.tasks.join_next().await.is_some() {} };
-        if Deadline::after(DRAIN).limit(ended).await.is_err() {
+        if Deadline::after(DRAIN_TIMEOUT).limit(ended).await.is_err() {
             tracing::warn!("some messages are not pushed yet, and are left to the next bridge");
         }
         self.tasks.shutdown().await;
@@ -226,11 +243,12 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     let names: Vec<String> = sources.keys().cloned().collect();
     let mut leases = Leases::new(settings.server.clone(), &settings.group, &names);
     let health = bridge.health.part(format!("Redis {}", settings.server));
-    let bury = settings.bury();
+    let store_dead_letter = settings.dead_letter_fn();
     let mut running = SourceReaders {
         tasks: JoinSet::new(),
         sources: BTreeMap::new(),
     };
+
     let sources = Arc::new(sources);
     let Some(observers) = stop
         .run_until_cancelled(observe(&settings.server, &sources, &bridge))
@@ -238,35 +256,41 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     else {
         return;
     };
-    let mut had_silent_bridge = false;
+
+    let mut had_legacy_bridge = false;
     loop {
         running.reap();
         gauge!("switchboard_bridge_sources")
             .set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
+
         let used = uses(&names, &running);
         match leases.renew(&used).await {
             Ok(share) => {
-                running.keep(&share);
+                running.abort_lost(&share);
                 leases.extend(&share);
-                if std::mem::replace(&mut had_silent_bridge, share.has_silent_bridge)
-                    || share.has_silent_bridge
-                {
-                    subscriptions(&sources)
-                        .for_each(|subscription| subscription.backlog.lock().forget());
+
+                if had_legacy_bridge || share.has_legacy_bridge {
+                    for subscription in subscriptions(&sources) {
+                        subscription.backlog.lock().forget();
+                    }
                 }
+                had_legacy_bridge = share.has_legacy_bridge;
+
                 for (name, source) in sources.iter() {
                     let is_own = share.own.contains(name);
                     if is_own && !running.sources.contains_key(name) {
                         let own = CancellationToken::new();
-                        let task = running.tasks.spawn(begin(
+                        let task = running.tasks.spawn(run_source(
                             &settings,
                             source,
                             &bridge,
-                            bury.clone(),
+                            store_dead_letter.clone(),
                             &leases,
                             own.clone(),
                         ));
-                        running.sources.insert(name.clone(), (own, task));
+                        running
+                            .sources
+                            .insert(name.clone(), ReaderHandle { stop: own, task });
                     }
                     if let Source::Stream(group) = source {
                         group.is_read.store(is_own, Ordering::Relaxed);
@@ -277,19 +301,22 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
             }
             Err(error) => health.fails(&explained(&error)),
         }
-        if stop
-            .run_until_cancelled(tokio::time::sleep(RENEW_EVERY))
-            .await
-            .is_none()
-        {
+
+        let pause = tokio::time::sleep(RENEW_EVERY);
+        if stop.run_until_cancelled(pause).await.is_none() {
             break;
         }
     }
+
     running.finish().await;
     // Without this answer others wait for the end of the lease.
     let has_successor = leases.leave(&uses(&names, &running)).await.unwrap_or(false);
     drop(observers);
-    for subscription in subscriptions(&sources).filter(|_| !has_successor) {
+
+    if has_successor {
+        return;
+    }
+    for subscription in subscriptions(&sources) {
         let count = subscription.backlog.lock().len();
         if count > 0 {
             tracing::warn!(
@@ -320,11 +347,10 @@ async fn observe(
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for subscription in subscriptions(sources) {
-        tasks.spawn(
-            Arc::clone(subscription)
-                .run(bridge.health.part(format!("channel {}", subscription.name))),
-        );
+        let health = bridge.health.part(format!("channel {}", subscription.name));
+        tasks.spawn(Arc::clone(subscription).run(health));
     }
+
     let groups = sources.values().filter_map(|source| {
         if let Source::Stream(group) = source {
             Some(group)
@@ -332,8 +358,9 @@ async fn observe(
             None
         }
     });
-    let (server, groups, mut connection) =
-        (server.clone(), groups.cloned().collect::<Vec<_>>(), None);
+    let server = server.clone();
+    let groups = groups.cloned().collect::<Vec<_>>();
+    let mut connection = None;
     // The lease reports a server that fails.
     let _ = group::survey_all(&server, &mut connection, &groups).await;
     tasks.spawn(async move {
@@ -342,6 +369,7 @@ async fn observe(
             let _ = group::survey_all(&server, &mut connection, &groups).await;
         }
     });
+
     for subscription in subscriptions(sources) {
         subscription.attempted.notified().await;
     }
@@ -351,35 +379,37 @@ async fn observe(
 fn uses<'a>(names: &'a [String], running: &SourceReaders) -> Vec<SourceUse<'a>> {
     names
         .iter()
-        .map(|name| (name.as_str(), running.sources.contains_key(name)))
+        .map(|name| SourceUse {
+            name,
+            is_read: running.sources.contains_key(name),
+        })
         .collect()
 }
 
 /// Work of one source until `stop`.
-fn begin(
+fn run_source(
     settings: &RedisSettings,
     source: &Source,
     bridge: &Bridge,
-    bury: Option<BuryFn>,
+    store_dead_letter: Option<DeadLetterFn>,
     leases: &Leases,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let (server, outlet, limits) = (
-        settings.server.clone(),
-        bridge.outlet(bury),
-        settings.limits(),
-    );
+    let server = settings.server.clone();
+    let sink = bridge.sink(store_dead_letter);
+    let limits = settings.limits();
+
     match source {
         Source::Channel(subscription) => {
             let reader = ChannelReader::new(Arc::clone(subscription), leases.end.clone());
-            reader.run(Deliveries::new(outlet, limits), stop).boxed()
+            reader.run(Deliveries::new(sink, limits), stop).boxed()
         }
         Source::Stream(group) => {
             let health = bridge.health.part(source.name());
             stream::run(
                 server,
                 Arc::clone(group),
-                Deliveries::new(outlet, limits),
+                Deliveries::new(sink, limits),
                 health,
                 stop,
             )
@@ -388,7 +418,8 @@ fn begin(
         Source::Changes(key) => {
             let health = bridge.health.part(source.name());
             let log = ChangeStream::new(server, key, settings.entries_max);
-            let (api, request) = (Arc::clone(&bridge.api), Arc::clone(&bridge.changes));
+            let api = Arc::clone(&bridge.api);
+            let request = Arc::clone(&bridge.changes);
             async move { changes::copy(log, &api, &request, health, stop).await }.boxed()
         }
     }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::aio::PubSub;
-use redis::{RedisError, RedisResult, Value, cmd};
+use redis::{RedisResult, Value, cmd};
 use switchboard_deadline::Deadline;
-use switchboard_redis::{Address, Dialer, Location};
+use switchboard_redis::{Address, ClientCertificateError, Dialer, Location};
 pub(super) use switchboard_redis::{Connection, late};
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 
@@ -17,7 +17,7 @@ use super::glob;
 
 /// Longest wait for the answer to a command. A server that forks or writes its log to a slow disk
 /// stands still for seconds.
-pub(super) const WITHIN: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Error codes with which a server refuses every command of the bridge.
 const REFUSALS: [&str; 5] = ["BUSY", "LOADING", "MASTERDOWN", "MISCONF", "NOAUTH"];
@@ -52,6 +52,7 @@ impl FromStr for RedisServer {
                 address.shown
             ));
         }
+
         Ok(Self {
             dialer: Dialer::new(address),
             attempts: Arc::default(),
@@ -64,7 +65,11 @@ impl RedisServer {
     ///
     /// # Errors
     /// When the files can't be used, or the connection is not encrypted.
-    pub fn with_certificate(self, certificate: PathBuf, key: PathBuf) -> Result<Self, String> {
+    pub fn with_certificate(
+        self,
+        certificate: PathBuf,
+        key: PathBuf,
+    ) -> Result<Self, ClientCertificateError> {
         Ok(Self {
             dialer: self.dialer.with_certificate(certificate, key)?,
             ..self
@@ -81,7 +86,7 @@ impl RedisServer {
 
     /// Connects for commands that answer in time.
     pub(super) async fn connect(&self) -> RedisResult<Connection> {
-        self.connect_for(WITHIN).await
+        self.connect_for(ANSWER_TIMEOUT).await
     }
 
     /// Connects for commands that answer within this time.
@@ -93,6 +98,7 @@ impl RedisServer {
                 Some(within),
             )
             .await?;
+
             // A server that refuses commands still accepts connections. Other errors do not count,
             // because the user may lack the right to ping.
             match connection.send::<Value>(&cmd("PING")).await {
@@ -110,14 +116,16 @@ impl RedisServer {
         let subscribed = async {
             let mut channel =
                 PubSub::new(&self.dialer.address().settings, self.dialer.open().await?).await?;
-            match glob::is_pattern(name) {
-                true => channel.psubscribe(name).await?,
-                false => channel.subscribe(name).await?,
+            if glob::is_pattern(name) {
+                channel.psubscribe(name).await?;
+            } else {
+                channel.subscribe(name).await?;
             }
             Ok(channel)
         };
+
         limited(&self.attempts, async {
-            Deadline::after(WITHIN)
+            Deadline::after(ANSWER_TIMEOUT)
                 .limit(subscribed)
                 .await
                 .map_err(late)?
@@ -134,25 +142,8 @@ pub(super) async fn limited<T>(
     let held_back =
         |HeldBack(why)| std::io::Error::other(Option::unwrap_or(why, String::from("no answer")));
     let permission = limit.begin("Redis").await.map_err(held_back)?;
+
     let result = attempt.await;
     permission.end(result.as_ref().err().map(ToString::to_string));
     result
-}
-
-/// Text of an error, with its usual cause.
-pub(super) fn explained(error: &RedisError) -> String {
-    let text = error.to_string();
-    let cause = match error.code() {
-        Some("NOPERM") => {
-            "the user also needs the keys ~{switchboard:GROUP}:*; see the rights in the manual"
-        }
-        _ if text.contains("READONLY") || error.code() == Some("READONLY") => {
-            "this is a replica; name the master, or its Sentinels with redis+sentinel://"
-        }
-        _ if text.contains("unknown command") => {
-            "the address of a Sentinel is redis+sentinel://HOST:PORT/MASTER"
-        }
-        _ => return text,
-    };
-    format!("{text} ({cause})")
 }

@@ -13,9 +13,10 @@ use redis::{RedisError, RedisResult, Value, cmd};
 use tokio_util::sync::CancellationToken;
 
 use super::group::{CONSUMER, Group};
-use super::server::{Connection, RedisServer, WITHIN, explained};
+use super::server::{ANSWER_TIMEOUT, Connection, RedisServer};
 use crate::backoff::Backoff;
 use crate::delivery::Deliveries;
+use crate::error::explained;
 use crate::health::PartHealth;
 use crate::message::{Content, Message};
 
@@ -35,8 +36,15 @@ struct Entry {
     fields: Option<Vec<(String, Vec<u8>)>>,
 }
 
+/// Entries of one read.
+struct Batch {
+    entries: Vec<Entry>,
+    /// Whether the consumer gets them for the first time.
+    are_new: bool,
+}
+
 /// Entries that the reader has taken and not confirmed.
-struct Taken {
+struct InFlight {
     deliveries: Deliveries<String>,
     ids: HashSet<String>,
     /// Entries with an outcome.
@@ -61,45 +69,48 @@ pub(super) async fn run(
     health: PartHealth,
     stop: CancellationToken,
 ) {
-    let mut taken = Taken {
+    let mut in_flight = InFlight {
         deliveries,
         ids: HashSet::new(),
         settled: Vec::new(),
         confirmed: Vec::new(),
     };
     let mut backoff = Backoff::default();
+
     loop {
         let works = || {
             health.works();
             backoff = Backoff::default();
         };
-        match pass_on(&server, &group, &mut taken, works, &stop).await {
+        match forward(&server, &group, &mut in_flight, works, &stop).await {
             Ok(()) => return,
             Err(error) => health.fails(&explained(&error)),
         }
+
         let pause = backoff.pause();
         tokio::pin!(pause);
         // Deliveries go on meanwhile.
         loop {
             tokio::select! {
                 () = &mut pause => break,
-                id = taken.deliveries.settled() => taken.settled.push(id),
+                id = in_flight.deliveries.settled() => in_flight.settled.push(id),
             }
         }
     }
 }
 
 /// Passes on entries until `stop`, or until the connection breaks.
-async fn pass_on(
+async fn forward(
     server: &RedisServer,
     group: &Group,
-    taken: &mut Taken,
+    in_flight: &mut InFlight,
     mut works: impl FnMut(),
     stop: &CancellationToken,
 ) -> RedisResult<()> {
     let confirming = server.connect().await?;
-    let reading = server.connect_for(READ_FOR + WITHIN).await?;
+    let reading = server.connect_for(READ_FOR + ANSWER_TIMEOUT).await?;
     group.survey(&confirming, true).await?;
+
     // A read that has begun is never given up, because its entries would wait for a restart.
     let reads = stream::unfold(
         (Cursor::start(), reading),
@@ -109,30 +120,30 @@ async fn pass_on(
         },
     );
     tokio::pin!(reads);
+
     loop {
-        while !taken.settled.is_empty() {
-            let count = taken.settled.len().min(CONFIRM_MAX);
-            group.confirm(&confirming, &taken.settled[..count]).await?;
-            taken.confirmed.extend(taken.settled.drain(..count));
+        while !in_flight.settled.is_empty() {
+            let count = in_flight.settled.len().min(CONFIRM_MAX);
+            group
+                .confirm(&confirming, &in_flight.settled[..count])
+                .await?;
+            in_flight.confirmed.extend(in_flight.settled.drain(..count));
         }
-        if stop.is_cancelled() && taken.deliveries.count() == 0 {
+        if stop.is_cancelled() && in_flight.deliveries.count() == 0 {
             return Ok(());
         }
+
         tokio::select! {
-            id = taken.deliveries.settled() => {
-                taken.settled.push(id);
-                while taken.settled.len() < CONFIRM_MAX && let Some(id) = taken.deliveries.settled().now_or_never() {
-                    taken.settled.push(id);
+            id = in_flight.deliveries.settled() => {
+                in_flight.settled.push(id);
+                while in_flight.settled.len() < CONFIRM_MAX
+                    && let Some(id) = in_flight.deliveries.settled().now_or_never()
+                {
+                    in_flight.settled.push(id);
                 }
             }
-            Some(read) = reads.next(), if taken.deliveries.has_room() && !stop.is_cancelled() => {
-                let (are_new, entries) = read?;
-                let known = taken.confirmed.drain(..).filter(|id| taken.ids.remove(id)).collect::<HashSet<_>>();
-                for entry in entries {
-                    if are_new || !(taken.ids.contains(&entry.id) || known.contains(&entry.id)) {
-                        taken.add(group, entry);
-                    }
-                }
+            Some(read) = reads.next(), if in_flight.deliveries.has_room() && !stop.is_cancelled() => {
+                in_flight.add_batch(group, read?);
                 works();
             }
             () = stop.cancelled(), if !stop.is_cancelled() => {}
@@ -140,13 +151,31 @@ async fn pass_on(
     }
 }
 
-impl Taken {
+impl InFlight {
+    /// Adds the entries of a read, except for pending ones that this reader has seen.
+    fn add_batch(&mut self, group: &Group, batch: Batch) {
+        let mut confirmed = HashSet::new();
+        for id in self.confirmed.drain(..) {
+            if self.ids.remove(&id) {
+                confirmed.insert(id);
+            }
+        }
+
+        for entry in batch.entries {
+            if batch.are_new || !(self.ids.contains(&entry.id) || confirmed.contains(&entry.id)) {
+                self.add(group, entry);
+            }
+        }
+    }
+
     fn add(&mut self, group: &Group, Entry { id, fields }: Entry) {
         self.ids.insert(id.clone());
         let Some(fields) = fields else {
-            group.trimmed(1);
-            return self.settled.push(id);
+            group.count_trimmed(1);
+            self.settled.push(id);
+            return;
         };
+
         let message = Message {
             channel: Arc::clone(&group.stream),
             place: id.clone(),
@@ -164,13 +193,8 @@ impl Cursor {
         Self::Pending(String::from("0-0"))
     }
 
-    /// Next entries in order, and whether they are new: pending ones come first. Without entries it
-    /// returns after [`READ_FOR`].
-    async fn read(
-        &mut self,
-        group: &Group,
-        connection: &Connection,
-    ) -> RedisResult<(bool, Vec<Entry>)> {
+    /// Next entries in order: pending ones come first. Without any it returns after [`READ_FOR`].
+    async fn read(&mut self, group: &Group, connection: &Connection) -> RedisResult<Batch> {
         if group.has_claimed.swap(false, Ordering::Relaxed) {
             *self = Self::start();
         }
@@ -179,6 +203,7 @@ impl Cursor {
         } else {
             ">"
         };
+
         let mut command = cmd("XREADGROUP");
         command
             .arg("GROUP")
@@ -192,6 +217,7 @@ impl Cursor {
             .arg("STREAMS")
             .arg(&*group.stream)
             .arg(after);
+
         let entries = match connection.send(&command).await {
             Ok(answer) => entries(answer)?,
             Err(error) if error.code() == Some("NOGROUP") => {
@@ -201,18 +227,19 @@ impl Cursor {
             Err(error) => return Err(error),
         };
         group.exists();
+
         let are_new = matches!(self, Self::New);
-        *self = entries
-            .last()
-            .filter(|_| !are_new)
-            .map_or(Self::New, |entry| Self::Pending(entry.id.clone()));
-        Ok((are_new, entries))
+        *self = match entries.last() {
+            Some(last) if !are_new => Self::Pending(last.id.clone()),
+            _ => Self::New,
+        };
+        Ok(Batch { entries, are_new })
     }
 }
 
 /// Entries of one stream in the answer to a read.
 fn entries(answer: Value) -> RedisResult<Vec<Entry>> {
-    let odd = || {
+    let malformed = || {
         RedisError::from((
             redis::ErrorKind::UnexpectedReturnType,
             "entries of another form",
@@ -221,30 +248,26 @@ fn entries(answer: Value) -> RedisResult<Vec<Entry>> {
     let array = |value: Value| match value {
         Value::Array(items) => Ok(items),
         Value::Nil => Ok(Vec::new()),
-        _ => Err(odd()),
+        _ => Err(malformed()),
     };
+
     let Some(stream) = array(answer)?.into_iter().next() else {
         return Ok(Vec::new());
     };
-    let listed = array(stream)?.into_iter().nth(1).ok_or_else(odd)?;
+    let listed = array(stream)?.into_iter().nth(1).ok_or_else(malformed)?;
+
     let entry = |entry: Value| {
         let mut parts = array(entry)?.into_iter();
-        let id = redis::from_redis_value(parts.next().ok_or_else(odd)?)?;
-        let fields = match parts.next().ok_or_else(odd)? {
+        let id = redis::from_redis_value(parts.next().ok_or_else(malformed)?)?;
+        let fields = match parts.next().ok_or_else(malformed)? {
             Value::Nil => None,
             fields => {
                 let flat: Vec<Vec<u8>> = redis::from_redis_value(fields)?;
-                let pairs = flat.chunks_exact(2);
-                Some(
-                    pairs
-                        .map(|pair| {
-                            (
-                                String::from_utf8_lossy(&pair[0]).into_owned(),
-                                pair[1].clone(),
-                            )
-                        })
-                        .collect(),
-                )
+                let field = |pair: &[Vec<u8>]| {
+                    let name = String::from_utf8_lossy(&pair[0]).into_owned();
+                    (name, pair[1].clone())
+                };
+                Some(flat.chunks_exact(2).map(field).collect())
             }
         };
         Ok(Entry { id, fields })

@@ -21,9 +21,10 @@ use tokio::sync::Notify;
 
 use super::backlog::{Backlog, Place};
 use super::glob;
-use super::server::{Connection, RedisServer, WITHIN, explained, late};
+use super::server::{ANSWER_TIMEOUT, Connection, RedisServer, late};
 use crate::backoff::Backoff;
 use crate::delivery::{DeliveryLimits, Outcome};
+use crate::error::explained;
 use crate::health::PartHealth;
 use crate::message::{Content, Message};
 
@@ -31,7 +32,8 @@ use crate::message::{Content, Message};
 const PING_EVERY: Duration = Duration::from_secs(10);
 
 /// Start of all control channels, and text between their group and their source.
-const CONTROL: (&str, &str) = ("{switchboard:", "}:marks:");
+const CONTROL_PREFIX: &str = "{switchboard:";
+const CONTROL_INFIX: &str = "}:marks:";
 
 /// Subscription to a channel, or to a pattern of channels.
 #[derive(Debug)]
@@ -63,7 +65,7 @@ impl Subscription {
         Self {
             server,
             name: name.to_owned(),
-            control: format!("{}{group}{}{name}", CONTROL.0, CONTROL.1),
+            control: format!("{CONTROL_PREFIX}{group}{CONTROL_INFIX}{name}"),
             preferred: all
                 .iter()
                 .filter(|other| other.as_str() < name)
@@ -83,10 +85,12 @@ impl Subscription {
         loop {
             let subscribed = self.subscribe().await;
             self.attempted.notify_one();
+
             match subscribed {
                 Ok(channel) => {
                     health.works();
                     backoff = Backoff::default();
+
                     let error = self.receive(channel).await;
                     counter!("switchboard_bridge_interruptions_total").increment(1);
                     health.fails(&format!(
@@ -103,8 +107,9 @@ impl Subscription {
     async fn subscribe(&self) -> RedisResult<PubSub> {
         let mut channel = self.server.subscribe(&self.name).await?;
         self.backlog.lock().mark(None);
+
         let marked = async {
-            Deadline::after(WITHIN)
+            Deadline::after(ANSWER_TIMEOUT)
                 .limit(channel.subscribe(&self.control))
                 .await
                 .map_err(late)??;
@@ -115,7 +120,8 @@ impl Subscription {
             // Refusals have a code, and failures of the connection have none.
             Err(error) if error.code().is_some() => {
                 self.has_marks.store(false, Ordering::Relaxed);
-                let (channel, error) = (&self.control, error.to_string());
+                let channel = &self.control;
+                let error = error.to_string();
                 tracing::warn!(
                     channel,
                     error,
@@ -166,6 +172,7 @@ impl Subscription {
             }
             std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()
         };
+
         tokio::select! {
             biased;
             error = received => error,
@@ -177,34 +184,41 @@ impl Subscription {
         let bytes: Vec<u8> = received.get_channel().unwrap_or_default();
         let channel = String::from_utf8_lossy(&bytes);
         let mut backlog = self.backlog.lock();
-        if channel.starts_with(CONTROL.0) && channel.contains(CONTROL.1) {
+
+        if channel.starts_with(CONTROL_PREFIX) && channel.contains(CONTROL_INFIX) {
             // The pattern `*` matches all control channels.
             if !received.from_pattern() {
-                obey(
+                apply_control(
                     &mut backlog,
                     &String::from_utf8_lossy(received.get_payload_bytes()),
                 );
             }
-        } else if self
+            return;
+        }
+        if self
             .preferred
             .iter()
             .any(|other| glob::covers(other, &bytes))
         {
             backlog.skip();
-        } else if !backlog.add(Message {
+            return;
+        }
+
+        let message = Message {
             channel: channel.into(),
             place: String::new(),
             identity: String::new(),
             key: None,
             headers: Vec::new(),
             content: Content::Payload(received.get_payload_bytes().to_vec()),
-        }) {
-            self.dropped(1);
+        };
+        if !backlog.add(message) {
+            self.count_dropped(1);
         }
     }
 
     /// Counts messages for which the backlog had no room.
-    pub(super) fn dropped(&self, count: u64) {
+    pub(super) fn count_dropped(&self, count: u64) {
         Outcome::Dropped.count(count);
         if self.overload.is_due() {
             tracing::warn!(
@@ -216,7 +230,7 @@ impl Subscription {
 }
 
 /// Applies a message of the control channel.
-fn obey(backlog: &mut Backlog, text: &str) {
+fn apply_control(backlog: &mut Backlog, text: &str) {
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["mark", mark] => backlog.mark(Some(mark.to_owned())),
         ["settled", mark, count] => {
@@ -232,12 +246,10 @@ fn obey(backlog: &mut Backlog, text: &str) {
 async fn keep_pinging(mut control: PubSubSink) -> RedisError {
     loop {
         tokio::time::sleep(PING_EVERY).await;
-        if let Err(error) = Deadline::after(WITHIN)
+        let pong = Deadline::after(ANSWER_TIMEOUT)
             .limit(control.ping::<Value>())
-            .await
-            .map_err(late)
-            .flatten()
-        {
+            .await;
+        if let Err(error) = pong.map_err(late).flatten() {
             return error;
         }
     }

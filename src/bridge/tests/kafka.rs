@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use switchboard_api::telemetry;
 use switchboard_bridge::api::{ApiTarget, WatchFilter};
 use switchboard_bridge::changes::ChangesRequest;
+use switchboard_bridge::error::BrokerError;
 use switchboard_bridge::health::Health;
 use switchboard_bridge::kafka::KafkaSettings;
 use switchboard_bridge::rules::{Format, Rules};
@@ -83,7 +84,8 @@ impl World {
             );
             return None;
         }
-        let (network, folder) = (Loopback::reserve().unwrap(), tempfile::tempdir().unwrap());
+        let network = Loopback::reserve().unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let peer = format!("{}:{}", network.ip(1), arguments::PEER_PORT);
         let node = arguments::directory_node(
             1,
@@ -93,7 +95,8 @@ impl World {
         );
         let gateway = arguments::gateway("gw-1", &network.ip(101), &[peer]);
         let start = async |arguments: Vec<String>, log: &str| {
-            let (program, log) = (program.clone(), folder.path().join(log));
+            let program = program.clone();
+            let log = folder.path().join(log);
             let mut process = Process::new(launch(program, arguments, log));
             let ready = process.start(PATIENCE).await.unwrap();
             (process, ready)
@@ -138,7 +141,8 @@ impl World {
 
     /// Creates a topic, and waits until its partitions answer.
     async fn create(&self, topic: &str) {
-        let (name, mut config) = (self.named(topic), ClientConfig::new());
+        let name = self.named(topic);
+        let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.brokers());
         if self.real_brokers.is_some() {
             let admin: AdminClient<DefaultClientContext> = config.create().unwrap();
@@ -199,7 +203,7 @@ impl World {
     fn bridge(
         &self,
         settings: KafkaSettings,
-    ) -> (CancellationToken, JoinHandle<Result<(), String>>) {
+    ) -> (CancellationToken, JoinHandle<Result<(), BrokerError>>) {
         let (stop, running, _) = self.observed_bridge(settings);
         (stop, running)
     }
@@ -207,7 +211,11 @@ impl World {
     fn observed_bridge(
         &self,
         settings: KafkaSettings,
-    ) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
+    ) -> (
+        CancellationToken,
+        JoinHandle<Result<(), BrokerError>>,
+        Health,
+    ) {
         let part = |text: &str| vec![text.parse().unwrap()];
         self.bridge_with(
             settings,
@@ -223,7 +231,11 @@ impl World {
         &self,
         settings: KafkaSettings,
         rules: Rules,
-    ) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
+    ) -> (
+        CancellationToken,
+        JoinHandle<Result<(), BrokerError>>,
+        Health,
+    ) {
         telemetry::install_metrics();
         let types = Some(String::from("user.online,user.offline"));
         let changes = ChangesRequest {
@@ -237,10 +249,8 @@ impl World {
             url: self.api.clone(),
             headers: HeaderMap::new(),
         };
-        let (bridge, stop) = (
-            Bridge::new(vec![target], rules, changes),
-            CancellationToken::new(),
-        );
+        let bridge = Bridge::new(vec![target], rules, changes);
+        let stop = CancellationToken::new();
         let health = bridge.health().clone();
         let running = tokio::spawn(bridge.run(Broker::Kafka(settings), stop.clone()));
         (stop, running, health)
@@ -255,7 +265,8 @@ impl World {
 
     /// Stores records of 500 KB, of which a mock partition retains 5 MB.
     async fn overflow(&self, topic: &str, count: usize) {
-        let (producer, large) = (self.producer(), json!("x".repeat(500_000)).to_string());
+        let producer = self.producer();
+        let large = json!("x".repeat(500_000)).to_string();
         for _ in 0..count {
             producer
                 .send(
@@ -272,7 +283,8 @@ impl World {
 
     /// Stores an order of each user for each of these numbers.
     async fn produce(&self, users: &[&str], numbers: std::ops::Range<u64>) {
-        let (producer, topic) = (self.producer(), self.named(TOPIC));
+        let producer = self.producer();
+        let topic = self.named(TOPIC);
         for n in numbers {
             for user in users {
                 let headers = OwnedHeaders::new().insert(Header {
@@ -303,7 +315,8 @@ impl World {
         places.set_all_offsets(Offset::Beginning).unwrap();
         consumer.assign(&places).unwrap();
         let read = move || {
-            let (mut records, mut ends) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut ends = 0;
             while ends < PARTITIONS {
                 match consumer.poll(PATIENCE).expect("an event in time") {
                     Ok(record) => records
@@ -486,7 +499,8 @@ async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
     let Some(world) = World::with_any_brokers().await else {
         return;
     };
-    let (mut ann, producer) = (world.connect("ann").await, world.producer());
+    let mut ann = world.connect("ann").await;
+    let producer = world.producer();
     world.produce(&["ann"], 100..105).await;
     // The pattern matches the topic of dead letters, too.
     let topics = vec![format!("^{}x?.*d.*", world.prefix)];
@@ -502,7 +516,8 @@ async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
     expect_orders(&mut ann, 0..5).await;
 
     let send = async |topic: &str, n: u64| {
-        let (topic, payload) = (world.named(topic), json!({ "n": n }).to_string());
+        let topic = world.named(topic);
+        let payload = json!({ "n": n }).to_string();
         let headers = OwnedHeaders::new().insert(Header {
             key: "user",
             value: Some("ann"),
@@ -863,7 +878,9 @@ async fn records_with_zstandard_stop_a_bridge_that_cannot_read_them() {
     };
     // This build has no producer for them, so the test sends `Produce` in version 3 itself.
     let sized = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
-    let (magic, zstandard, one) = ([2], [0, 4], 1_u32.to_be_bytes());
+    let magic = [2];
+    let zstandard = [0, 4];
+    let one = 1_u32.to_be_bytes();
     let batch = sized(
         &[
             &[0; 4][..],

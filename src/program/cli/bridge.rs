@@ -224,7 +224,7 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     tasks.spawn(report(bridge.health().clone(), metrics));
 
     tokio::select! {
-        done = bridge.run(broker, shutdown.stop.clone()) => done.map_err(|why| CommandError::new(Exit::Usage, why)),
+        done = bridge.run(broker, shutdown.stop.clone()) => done.map_err(|error| refused(error.to_string())),
         () = shutdown.kill.cancelled() => Ok(()),
     }
 }

@@ -8,8 +8,8 @@ use axum::http::Uri;
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
+use switchboard_directory::Epoch;
 use switchboard_directory::Role;
-use switchboard_directory::{Epoch, Session};
 use switchboard_push::view::SessionLoad;
 use switchboard_runtime::{clock, random};
 
