@@ -147,7 +147,7 @@ fn in_layers(text: &str, folder: &str, separator: &str) -> String {
         .iter()
         .filter(|(package, ..)| *package == folder)
         .fold(text.to_owned(), |text, (_, file, part)| {
-            let (_, name) = file.split_once('/').unwrap();
+            let (_, name) = file.split_once('/').expect("the file is in a folder");
             text.replace(
                 &file.replace('/', separator),
                 &format!("{part}{separator}{name}"),

@@ -226,9 +226,9 @@ impl Audience {
                     .await;
                     waits.note("push", began);
                     if answer.starts_with("HTTP/1.1 20") && !answer.contains("\"stale\":true") {
-                        clients[n].note(|of| of.accepted.push((id, began)))
+                        clients[n].note(|of| of.accepted.push((id, began)));
                     } else {
-                        drop(refused.fetch_add(1, Ordering::Relaxed))
+                        refused.fetch_add(1, Ordering::Relaxed);
                     }
                     sleep(PUSH_PAUSE).await;
                 }

@@ -4,7 +4,7 @@ use switchboard_test_kit::Launch;
 
 use super::{for_each_release, wait_usable};
 use crate::harness::{Cluster, Load, PROGRAM, Process, in_time};
-use crate::security::traffic::Traffic;
+use crate::security::traffic::{PushFailure, Traffic};
 
 /// Settings of gateways with which clients have time to move on a slow machine.
 const DRAIN: [(&str, &str); 3] = [
@@ -101,9 +101,9 @@ impl Users {
             );
             let failures = in_time("the end of the pushes", traffic.finish()).await;
             // A service has to push at another node then.
-            let others: Vec<&String> = failures
+            let others: Vec<_> = failures
                 .iter()
-                .filter(|failure| !failure.ends_with("no answer"))
+                .filter(|failure| matches!(failure, PushFailure::Refused(_)))
                 .collect();
             assert!(
                 others.is_empty(),

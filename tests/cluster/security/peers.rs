@@ -408,11 +408,7 @@ async fn a_secret_is_replaced_under_load_without_a_failed_request() {
         false,
         "the old secret is no longer accepted"
     );
-    assert_eq!(
-        traffic.finish().await,
-        Vec::<String>::new(),
-        "every push succeeds"
-    );
+    assert_eq!(traffic.finish().await, [], "every push succeeds");
     let users = load.finish().await;
     cluster.assert_all_online(&users).await;
 }
@@ -464,11 +460,7 @@ async fn an_authority_is_replaced_under_load_without_a_failed_request() {
     reload(&cluster, || replace(&trusted, &new_authority)).await;
     check_newcomer(&mut cluster, "gw-3", &newcomer).await;
     traffic.more(10).await;
-    assert_eq!(
-        traffic.finish().await,
-        Vec::<String>::new(),
-        "every push succeeds"
-    );
+    assert_eq!(traffic.finish().await, [], "every push succeeds");
 }
 
 /// Log line of a process that has closed streams.

@@ -43,7 +43,14 @@ struct ClientEvents {
 struct Pushes {
     /// Numbers that were acknowledged as written.
     written: Vec<u64>,
-    failures: Vec<String>,
+    failures: Vec<PushFailure>,
+}
+
+/// Request that has reached nobody, with a description.
+#[derive(Debug, PartialEq, Eq)]
+pub enum PushFailure {
+    Refused(String),
+    NoAnswer(String),
 }
 
 impl Traffic {
@@ -112,7 +119,7 @@ impl Traffic {
 
     /// Ends the pushes, and asserts that the client always had a connection and got every
     /// acknowledged push once. Returns the failed requests.
-    pub async fn finish(mut self) -> Vec<String> {
+    pub async fn finish(mut self) -> Vec<PushFailure> {
         self.stop.store(true, Ordering::Relaxed);
         let pushes = self.pushes.join_next().await.unwrap().unwrap();
         let user = &self.user;
@@ -176,10 +183,11 @@ impl Service {
                     self.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
                 Some(answer) if is_starting && answer.status == 503 => {}
-                Some(answer) => pushes
-                    .failures
-                    .push(format!("{which}: {} {}", answer.status, answer.body)),
-                None => pushes.failures.push(format!("{which}: no answer")),
+                Some(answer) => {
+                    let description = format!("{which}: {} {}", answer.status, answer.body);
+                    pushes.failures.push(PushFailure::Refused(description));
+                }
+                None => pushes.failures.push(PushFailure::NoAnswer(which)),
             }
             pause().await;
         }

@@ -159,6 +159,7 @@ impl Session {
             self.name()
         );
         let body = json!({ "handled_revision": self.handled.load(Ordering::Relaxed) });
+        let mut is_gone = false;
         let renewing = async {
             match self
                 .service
@@ -166,23 +167,25 @@ impl Session {
                 .await
             {
                 Ok(reply) => Outcome::Ok(reply.body),
-                Err(failure) => failure.of_write(),
+                Err(failure) => {
+                    is_gone = matches!(&failure, Failure::Refused { code, .. } if code == "gone");
+                    failure.of_write()
+                }
             }
         };
-        match client
+        let outcome = client
             .perform(
                 ("renew", &self.name()),
                 Value::Null,
                 ANSWER_WITHIN * 2,
                 renewing,
             )
-            .await
-        {
-            Outcome::Ok(answer) => self.release(rng, &answer).await,
-            Outcome::Fail(why) if why.starts_with("gone") => {
-                self.over.store(true, Ordering::Relaxed)
-            }
-            Outcome::Fail(_) | Outcome::Info(_) => {}
+            .await;
+
+        if let Outcome::Ok(answer) = outcome {
+            self.release(rng, &answer).await;
+        } else if is_gone {
+            self.over.store(true, Ordering::Relaxed);
         }
     }
 

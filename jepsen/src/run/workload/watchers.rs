@@ -278,9 +278,8 @@ async fn read(
         if let Some(error) = &lines.error {
             if lines.whole.is_empty() {
                 return refusal(error);
-            } else {
-                break format!("an error: {error}");
             }
+            break format!("an error: {error}");
         }
         // A slow reader always finds a line, so the timeout above never ends its watch.
         if Instant::now() >= plan.until {
