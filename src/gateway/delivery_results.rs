@@ -174,6 +174,11 @@ impl Ticket {
         self
     }
 
+    /// Adds the event that the sender waits for.
+    pub(super) fn with_ack(self, ack: Ack) -> AckTicket {
+        AckTicket { ticket: self, ack }
+    }
+
     /// Settles the target.
     pub(super) fn settle(mut self, status: TargetStatus) {
         // `drop` does the rest.
@@ -214,6 +219,7 @@ impl Ticket {
 
     /// Whether nobody waits for the result any more, nor may ask for it again.
     pub(super) fn is_over(&self) -> bool {
+        // The other reference is the entry among the keyed messages, which a repetition would find.
         let is_remembered = self
             .progress
             .as_ref()
@@ -231,6 +237,13 @@ impl Drop for Ticket {
     }
 }
 
+/// Ticket of a message, with the event that its sender waits for.
+#[derive(Debug)]
+pub(super) struct AckTicket {
+    pub(super) ticket: Ticket,
+    pub(super) ack: Ack,
+}
+
 /// Progress of a keyed message at one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Progress(Mutex<Stage>);
@@ -243,7 +256,7 @@ struct Stage {
     /// Reply that came with the status `Acked`. Boxed, because it is rare.
     reply: Option<Box<ClientReply>>,
     /// Repetitions that wait for a status.
-    followers: Vec<(Ticket, Ack)>,
+    followers: Vec<AckTicket>,
 }
 
 impl Stage {
@@ -260,10 +273,10 @@ impl Stage {
 
     /// Reply for a repetition that asks for `ack`.
     fn reply(&self, ack: Ack) -> Option<ClientReply> {
-        self.reply
-            .as_deref()
-            .filter(|_| ack == Ack::Client)
-            .cloned()
+        if ack != Ack::Client {
+            return None;
+        }
+        self.reply.as_deref().cloned()
     }
 }
 
@@ -325,9 +338,11 @@ impl Progress {
         let mut stage = self.stage();
         let answer = stage.answer(ack);
         if answer.is_none() {
-            stage.followers.retain(|(ticket, _)| !ticket.is_over());
+            stage
+                .followers
+                .retain(|follower| !follower.ticket.is_over());
             if stage.followers.len() < FOLLOWERS_MAX.get() {
-                stage.followers.push((ticket, ack));
+                stage.followers.push(ticket.with_ack(ack));
                 return;
             }
         }
@@ -344,11 +359,11 @@ impl Progress {
         let followers = std::mem::take(&mut stage.followers);
         let (answered, waiting): (Vec<_>, _) = followers
             .into_iter()
-            .partition(|(_, ack)| stage.answer(*ack).is_some());
+            .partition(|follower| stage.answer(follower.ack).is_some());
         stage.followers = waiting;
         let answered: Vec<_> = answered
             .into_iter()
-            .map(|(ticket, ack)| (ticket, stage.answer(ack), stage.reply(ack)))
+            .map(|AckTicket { ticket, ack }| (ticket, stage.answer(ack), stage.reply(ack)))
             .collect();
 
         // Waiting tickets are settled without the lock.

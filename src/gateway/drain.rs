@@ -81,7 +81,11 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
 
             match &mark {
                 Some(mark) => {
-                    tracing::info!(revision = mark.since, plan = ?mark.plan, "this gateway is drained by an operator");
+                    tracing::info!(
+                        revision = mark.since,
+                        plan = ?mark.plan,
+                        "this gateway is drained by an operator"
+                    );
                     let done = async {
                         let all_left = drain_clients(driver, &mark.plan).await;
                         if !all_left {

@@ -611,7 +611,10 @@ impl Parts {
             () = kill.cancelled() => None,
             ended = session.join_next() => ended.map(settle),
             broken = tasks.join_next() => broken.map(|ended| {
-                let why = ended.err().map_or_else(|| String::from("it ended"), |error| error.to_string());
+                let why = match ended {
+                    Ok(()) => String::from("it ended"),
+                    Err(error) => error.to_string(),
+                };
                 Err(ExitReason::Broken(format!("a part of the gateway broke: {why}")))
             }),
         };

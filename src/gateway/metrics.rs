@@ -76,9 +76,27 @@ impl GatewayMetrics {
     pub(super) fn new(id: &str) -> Self {
         let process = telemetry::process_name("gateway", id);
         let p = || Arc::clone(&process);
-        let target = |s: &'static str| counter!("switchboard_push_targets_total", "process" => p(), "status" => s);
-        let lookups = |r: &'static str| counter!("switchboard_cache_lookups_total", "process" => p(), "result" => r);
-        let reads = |k: &'static str| counter!("switchboard_gateway_stream_reads_total", "process" => p(), "kind" => k);
+        let target = |s: &'static str| {
+            counter!(
+                "switchboard_push_targets_total",
+                "process" => p(),
+                "status" => s
+            )
+        };
+        let lookups = |r: &'static str| {
+            counter!(
+                "switchboard_cache_lookups_total",
+                "process" => p(),
+                "result" => r
+            )
+        };
+        let reads = |k: &'static str| {
+            counter!(
+                "switchboard_gateway_stream_reads_total",
+                "process" => p(),
+                "kind" => k
+            )
+        };
 
         let metrics = Self(Arc::new(Handles {
             process: p(),
@@ -87,18 +105,36 @@ impl GatewayMetrics {
             pending: gauge!("switchboard_gateway_pending_connections", "process" => p()),
             topics: gauge!("switchboard_gateway_topics", "process" => p()),
             subscriptions: gauge!("switchboard_gateway_subscriptions", "process" => p()),
-            connected: counter!("switchboard_gateway_connects_total", "process" => p(), "result" => "welcomed"),
+            connected: counter!(
+                "switchboard_gateway_connects_total",
+                "process" => p(),
+                "result" => "welcomed"
+            ),
             detached: gauge!("switchboard_gateway_away_clients", "process" => p()),
             kept_bytes: gauge!("switchboard_gateway_kept_bytes", "process" => p()),
-            resumed: counter!("switchboard_gateway_resumes_total", "process" => p(), "result" => "resumed"),
-            begun_anew: counter!("switchboard_gateway_resumes_total", "process" => p(), "result" => "begun_anew"),
+            resumed: counter!(
+                "switchboard_gateway_resumes_total",
+                "process" => p(),
+                "result" => "resumed"
+            ),
+            begun_anew: counter!(
+                "switchboard_gateway_resumes_total",
+                "process" => p(),
+                "result" => "begun_anew"
+            ),
             sent_away: counter!("switchboard_gateway_sent_away_total", "process" => p()),
             draining: gauge!("switchboard_gateway_draining", "process" => p()),
-            connect_seconds: histogram!("switchboard_gateway_connect_duration_seconds", "process" => p()),
+            connect_seconds: histogram!(
+                "switchboard_gateway_connect_duration_seconds",
+                "process" => p()
+            ),
             queued_bytes: gauge!("switchboard_gateway_send_queue_bytes", "process" => p()),
             slow_consumers: counter!("switchboard_gateway_slow_consumers_total", "process" => p()),
             upstream_waiting: gauge!("switchboard_upstream_waiting", "process" => p()),
-            lease_remaining: gauge!("switchboard_gateway_lease_remaining_seconds", "process" => p()),
+            lease_remaining: gauge!(
+                "switchboard_gateway_lease_remaining_seconds",
+                "process" => p()
+            ),
             self_fenced: counter!("switchboard_gateway_self_fenced_total", "process" => p()),
             hits: lookups("hit"),
             misses: lookups("miss"),
@@ -167,8 +203,12 @@ impl GatewayMetrics {
     /// Changes the number of identified clients on a transport.
     pub(super) fn transport_connections(&self, transport: &'static str, change: i8) {
         let process = Arc::clone(&self.0.process);
-        gauge!("switchboard_gateway_transport_connections", "process" => process, "transport" => transport)
-            .increment(change);
+        gauge!(
+            "switchboard_gateway_transport_connections",
+            "process" => process,
+            "transport" => transport
+        )
+        .increment(change);
     }
 
     /// Sets whether the gateway is ready, and the name and id of its cluster.
@@ -226,8 +266,12 @@ impl GatewayMetrics {
         }
 
         let process = Arc::clone(&self.0.process);
-        counter!("switchboard_gateway_disconnects_total", "process" => process, "code" => code.to_string())
-            .increment(1);
+        counter!(
+            "switchboard_gateway_disconnects_total",
+            "process" => process,
+            "code" => code.to_string()
+        )
+        .increment(1);
     }
 
     /// Counts a refusal or a close that was caused by the limit with this setting name.
@@ -237,8 +281,11 @@ impl GatewayMetrics {
 
     /// Counts an answer of a client to no open call.
     pub(super) fn stray_answer(&self) {
-        metrics::counter!("switchboard_call_stray_answers_total", "process" => Arc::clone(&self.0.process))
-            .increment(1);
+        metrics::counter!(
+            "switchboard_call_stray_answers_total",
+            "process" => Arc::clone(&self.0.process)
+        )
+        .increment(1);
     }
 
     /// Sets the number of bytes in all outboxes.
@@ -297,10 +344,20 @@ impl GatewayMetrics {
         took: Option<Duration>,
     ) {
         let p = || Arc::clone(&self.0.process);
-        counter!("switchboard_upstream_requests_total", "process" => p(), "type" => kind, "result" => result)
-            .increment(1);
+        counter!(
+            "switchboard_upstream_requests_total",
+            "process" => p(),
+            "type" => kind,
+            "result" => result
+        )
+        .increment(1);
         if let Some(took) = took {
-            histogram!("switchboard_upstream_request_duration_seconds", "process" => p(), "type" => kind).record(took);
+            histogram!(
+                "switchboard_upstream_request_duration_seconds",
+                "process" => p(),
+                "type" => kind
+            )
+            .record(took);
         }
     }
 

@@ -51,7 +51,7 @@ use super::close_reason::CloseReason;
 use super::decisions::Decisions;
 use super::heartbeat::Pings;
 use super::publication::Publication;
-use crate::delivery_results::Ticket;
+use crate::delivery_results::{AckTicket, Ticket};
 use crate::recovery::cursors::{Cursors, Need};
 use crate::transport::frames::{Frames, Framing};
 use burst::InFlightTicket;
@@ -87,7 +87,7 @@ pub(crate) struct Push {
     pub(crate) tail: Arc<PushTail>,
     pub(crate) publication: Option<Arc<Publication>>,
     pub(crate) epoch: Epoch,
-    pub(crate) ticket: Option<(Ticket, Ack)>,
+    pub(crate) ticket: Option<AckTicket>,
     pub(crate) origin: Origin,
 }
 
@@ -353,14 +353,15 @@ impl Outbox {
     pub(super) fn push(
         &mut self,
         epoch: Epoch,
-        PushContent { tail, publication }: PushContent<'_>,
-        ticket: Option<(Ticket, Ack)>,
+        content: PushContent<'_>,
+        ticket: Option<AckTicket>,
         limits: BufferLimits,
     ) -> EnqueueOutcome {
         if self.is_ending() || !self.belongs_to(epoch) {
             return EnqueueOutcome::Gone;
         }
 
+        let PushContent { tail, publication } = content;
         if tail.is_volatile() {
             let push = Push {
                 publication: publication.cloned(),
@@ -370,9 +371,11 @@ impl Outbox {
             return self.push_volatile(push, limits);
         }
 
-        let Some(ticket) = self.unless_repeated(tail, ticket) else {
+        // A sender may have reached the client's old connection, too.
+        if self.resumption.has_replayed(tail) {
+            self.attach_to_replayed(tail, ticket);
             return EnqueueOutcome::Queued;
-        };
+        }
         if !self.is_due(tail) {
             settle(ticket, TargetStatus::Queued);
             return EnqueueOutcome::Elsewhere;
@@ -386,6 +389,7 @@ impl Outbox {
             origin: Origin::Live,
         };
 
+        // The replay does not count for the limits: a client that has missed much is not slow.
         let mut queued = self.queued.plus(&push);
         let backlog = self.resumption.backlog();
         queued.subtract(backlog.messages, backlog.bytes);
@@ -467,13 +471,14 @@ impl Outbox {
             return;
         }
 
+        // A drained client has its `goodbye` already, and gets no second one for the same cause.
         let is_drained = self.drain.as_ref().is_some_and(|drain| drain.is_sent());
-        let repeats = is_drained && reason.number() == CloseCode::Drain.code();
-        self.phase = Phase::Closing(Box::new(if repeats {
+        let reason = if is_drained && reason.number() == CloseCode::Drain.code() {
             reason.with_goodbye_sent()
         } else {
             reason
-        }));
+        };
+        self.phase = Phase::Closing(Box::new(reason));
 
         self.registration.stop_waiting();
         self.drop_unsent();
@@ -499,19 +504,23 @@ impl Outbox {
             grant_notice: self.registration.take_notice(),
             ..Burst::new(framing)
         };
-        if burst
-            .grant_notice
-            .is_some_and(|notice| !notice.is_welcome())
+        if let Some(notice) = burst.grant_notice
+            && !notice.is_welcome()
         {
+            // While the gateway had no session, no messages came here.
             self.rebound_seq = self.last_seq + 1;
             if let Some(cursors) = &mut self.cursors {
                 cursors.check_all(Need::Fresh);
             }
         }
 
-        let Some(grant) = self.grant().filter(|_| !self.resumption.is_in_progress()) else {
-            burst.pings = std::mem::take(&mut self.pings);
-            return burst;
+        // All else waits for the grant and for the replay, which precedes newer pushes.
+        let grant = match self.grant() {
+            Some(grant) if !self.is_resuming() => grant,
+            _ => {
+                burst.pings = std::mem::take(&mut self.pings);
+                return burst;
+            }
         };
 
         burst.goodbye = self.drain.as_mut().and_then(|drain| drain.take_goodbye());
@@ -547,10 +556,8 @@ impl Outbox {
         burst
             .frames
             .reserve(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
-        if self
-            .pushes
-            .front()
-            .is_some_and(|push| push.ticket.is_some())
+        if let Some(first) = self.pushes.front()
+            && first.ticket.is_some()
         {
             burst.sent.tickets = SPARE_TICKETS.take();
             burst.sent.tickets.reserve(self.pushes.len());
@@ -591,16 +598,14 @@ impl Outbox {
             self.last_seq += 1;
             self.note_size(self.last_seq, push.tail.bytes());
 
-            let is_wanted = encode(
-                &mut burst.frames,
-                OutgoingPush {
-                    seq: self.last_seq,
-                    granted,
-                    tail: &push.tail,
-                    publication: push.publication.as_deref(),
-                    is_call: false,
-                },
-            );
+            let outgoing = OutgoingPush {
+                seq: self.last_seq,
+                granted,
+                tail: &push.tail,
+                publication: push.publication.as_deref(),
+                is_call: false,
+            };
+            let is_wanted = encode(&mut burst.frames, outgoing);
             burst.sent.messages += 1;
             burst.sent.bytes += push.bytes();
 
@@ -615,7 +620,7 @@ impl Outbox {
                 continue;
             }
 
-            if let Some((ticket, ack)) = push.ticket {
+            if let Some(AckTicket { ticket, ack }) = push.ticket {
                 let seq = self.last_seq;
                 burst.sent.tickets.push(InFlightTicket { seq, ticket, ack });
             }
@@ -636,21 +641,17 @@ impl Outbox {
         self.queued.subtract(sent.messages, sent.bytes);
         self.resumption.note_written(sent.messages, sent.bytes);
 
-        for InFlightTicket {
-            seq,
-            mut ticket,
-            ack,
-        } in sent.tickets.drain(..)
-        {
-            match ack {
-                Ack::None | Ack::Written => ticket.settle(TargetStatus::Written),
+        for mut in_flight in sent.tickets.drain(..) {
+            match in_flight.ack {
+                Ack::None | Ack::Written => in_flight.ticket.settle(TargetStatus::Written),
                 Ack::Client => {
-                    ticket.await_client();
-                    self.await_ack(seq, ticket, unacked_max);
+                    in_flight.ticket.await_client();
+                    self.await_ack(in_flight.seq, in_flight.ticket, unacked_max);
                 }
             }
         }
 
+        // A burst without tickets has not taken the spare list, and must not replace it.
         if (1..=SPARE_TICKETS_MAX).contains(&sent.tickets.capacity()) {
             SPARE_TICKETS.set(sent.tickets);
         }
@@ -660,12 +661,9 @@ impl Outbox {
     /// acknowledge it on another connection.
     pub(super) fn in_doubt(&mut self, sent: InFlightPushes, unacked_max: usize) {
         self.queued.subtract(sent.messages, sent.bytes);
-        for InFlightTicket {
-            seq, mut ticket, ..
-        } in sent.tickets
-        {
-            ticket.await_client();
-            self.await_ack(seq, ticket, unacked_max);
+        for mut in_flight in sent.tickets {
+            in_flight.ticket.await_client();
+            self.await_ack(in_flight.seq, in_flight.ticket, unacked_max);
         }
     }
 
@@ -696,6 +694,7 @@ impl Outbox {
             }
         }
 
+        // A sender that still waits tries elsewhere, unless its message is a broadcast.
         let others: Vec<_> = (first..)
             .zip(tails)
             .filter(|(seq, tail)| tail.is_shared() || !awaited.contains(seq))
@@ -706,10 +705,9 @@ impl Outbox {
     }
 
     fn await_ack(&mut self, seq: u64, ticket: Ticket, unacked_max: usize) {
-        while self
-            .unacked
-            .front()
-            .is_some_and(|(_, oldest)| self.unacked.len() >= unacked_max || oldest.is_over())
+        // A ticket that is dropped here reports a timeout.
+        while let Some((_, oldest)) = self.unacked.front()
+            && (self.unacked.len() >= unacked_max || oldest.is_over())
         {
             self.unacked.pop_front();
         }
@@ -732,12 +730,7 @@ impl Outbox {
     pub(super) fn acked(&mut self, ack: &Acknowledgement) {
         self.received(ack.seq);
 
-        while self
-            .unacked
-            .front()
-            .is_some_and(|(oldest, _)| *oldest <= ack.seq)
-            && let Some((seq, ticket)) = self.unacked.pop_front()
-        {
+        while let Some((seq, ticket)) = self.unacked.pop_front_if(|(seq, _)| *seq <= ack.seq) {
             ticket.conclude(TargetStatus::Acked, ack.reply_to(seq));
         }
 
@@ -756,7 +749,7 @@ impl Outbox {
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
             let is_withdrawn = match push.ticket.take() {
-                Some((ticket, _)) => ticket.withdraw(),
+                Some(AckTicket { ticket, .. }) => ticket.withdraw(),
                 None => false,
             };
 
@@ -770,8 +763,8 @@ impl Outbox {
 }
 
 /// Settles the ticket of a message that is not queued, if there is one.
-pub(crate) fn settle(ticket: Option<(Ticket, Ack)>, status: TargetStatus) {
-    if let Some((ticket, ack)) = ticket {
+pub(crate) fn settle(ticket: Option<AckTicket>, status: TargetStatus) {
+    if let Some(AckTicket { ticket, ack }) = ticket {
         // The client has the message, but has not acknowledged it.
         let is_unacked = status == TargetStatus::Written && ack == Ack::Client;
         ticket.settle(if is_unacked {

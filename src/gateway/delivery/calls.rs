@@ -40,6 +40,7 @@ pub(crate) async fn carry_out(
     let is_granted =
         |handle: Arc<Handle>| handle.grant().is_some_and(|grant| grant.epoch == to.epoch);
     if replica.revision() < resolved && !table.get(to.serial).is_some_and(is_granted) {
+        // If the replica stays behind, the table may know the connection nevertheless.
         let _ = replica.reach(resolved, reach.min(deadline.left())).await;
     }
 
@@ -61,6 +62,7 @@ pub(crate) async fn carry_out(
             let outcome = match deadline.limit(&mut outcome).await {
                 Ok(outcome) => outcome.ok(),
                 Err(_) => {
+                    // The cancellation sends the outcome, unless an answer has just come first.
                     awaited.cancel("timeout");
                     outcome.try_recv().ok()
                 }

@@ -76,6 +76,12 @@ enum PendingDelivery {
     Known(Box<DeliveryResult>),
 }
 
+impl PendingDelivery {
+    fn known(result: DeliveryResult) -> Self {
+        Self::Known(Box::new(result))
+    }
+}
+
 impl PendingBatch {
     /// Splits off the first deliveries.
     pub(super) fn take_first(&mut self, count: usize) -> Self {
@@ -155,6 +161,7 @@ impl Deliveries {
         let mut early = None;
         let mut listed = ListedTopics::default();
 
+        // Each delivery adds one entry to `pending`, and a round may take several broadcasts.
         while let [delivery, later @ ..] = &deliveries[pending.len()..] {
             bytes.yield_if_due().await;
             bytes.add(delivery);
@@ -168,13 +175,14 @@ impl Deliveries {
             let first = position;
             position += named_connections(delivery).len();
 
+            if self.sockets.is_key_reused(delivery) {
+                // No outbox settles these targets, and the batch would wait for them.
+                named.expire(first..position);
+                pending.push(PendingDelivery::known(DeliveryFailure::KeyReused.into()));
+                continue;
+            }
+
             match to {
-                _ if self.sockets.is_key_reused(delivery) => {
-                    named.expire(first..position);
-                    pending.push(PendingDelivery::Known(Box::new(
-                        DeliveryFailure::KeyReused.into(),
-                    )));
-                }
                 Recipients::Connections(targets) => {
                     let entry = OutgoingMessage::new(
                         PushTail::of(message),
@@ -190,14 +198,10 @@ impl Deliveries {
                     pending.push(PendingDelivery::Named(first));
                 }
                 Recipients::Detached(to) => {
-                    pending.push(PendingDelivery::Known(Box::new(
-                        self.sockets.keep(message, to),
-                    )));
+                    pending.push(PendingDelivery::known(self.sockets.keep(message, to)));
                 }
                 Recipients::Broadcast(_) if self.is_of_former_app(delivery) => {
-                    pending.push(PendingDelivery::Known(Box::new(
-                        BroadcastTotals::default().into(),
-                    )));
+                    pending.push(PendingDelivery::known(BroadcastTotals::default().into()));
                 }
                 Recipients::Broadcast(filter) => {
                     // Neighbouring broadcasts to the same audience share one fan-out.
@@ -216,6 +220,7 @@ impl Deliveries {
                         .into_iter()
                         .chain(later.iter().take_while(is_for_the_same));
                     let messages = run.map(|delivery| Arc::clone(&delivery.message)).collect();
+                    // Boxed, so that the future of a push to a user does not carry a fan-out.
                     pending.extend(
                         Box::pin(self.enter_many(messages, filter, &mut listed, *resolved)).await,
                     );
@@ -223,6 +228,7 @@ impl Deliveries {
             }
         }
 
+        // These come last, so that their wait keeps no other message out of its outbox.
         if let Some(early) = early {
             Box::pin(self.enter_early(*early)).await;
         }
@@ -270,17 +276,12 @@ impl Deliveries {
         }
 
         let mut bytes = EnteredBytes::default();
-        for EarlyMessage {
-            entry,
-            target,
-            position,
-        } in messages
-        {
+        for early in messages {
             bytes.yield_if_due().await;
-            bytes.add_message(entry.tail.bytes());
+            bytes.add_message(early.entry.tail.bytes());
             // With equal revisions, no message counts as early a second time.
             self.sockets
-                .enter_named(&entry, target, position, 0, 0, &mut None);
+                .enter_named(&early.entry, early.target, early.position, 0, 0, &mut None);
         }
     }
 
@@ -292,7 +293,6 @@ impl Deliveries {
         listed: &mut ListedTopics,
         resolved: Revision,
     ) -> Vec<PendingDelivery> {
-        let known = |result: DeliveryResult| PendingDelivery::Known(Box::new(result));
         let late_broadcasts = self.sockets.table.late_broadcasts();
         // Volatile messages would displace the broadcasts that moved clients ask about.
         let note =
@@ -309,11 +309,11 @@ impl Deliveries {
         let mut entered = Vec::with_capacity(is_new.len());
         if filter.rate_per_s > 0 {
             for message in new {
-                entered.push(known(
-                    self.paced
-                        .begin(&self.sockets, message, audience.clone())
-                        .await,
-                ));
+                let result = self
+                    .paced
+                    .begin(&self.sockets, message, audience.clone())
+                    .await;
+                entered.push(PendingDelivery::known(result));
             }
         } else {
             let pending = fanout::enter(&self.sockets, new.collect(), audience).await;
@@ -322,7 +322,8 @@ impl Deliveries {
 
         for (position, _) in is_new.iter().enumerate().filter(|(_, is_new)| !**is_new) {
             // The first copy has reported its receivers.
-            entered.insert(position, known(BroadcastTotals::default().into()));
+            let nobody = PendingDelivery::known(BroadcastTotals::default().into());
+            entered.insert(position, nobody);
         }
         entered
     }
@@ -401,6 +402,7 @@ impl Sockets {
                 .and_then(|handle| handle.grant())
                 .is_some_and(|grant| grant.epoch == target.epoch)
         };
+        // A message must not overtake an early one, even if the grant has arrived since.
         let follows_one = early
             .as_ref()
             .is_some_and(|early| early.serials.contains(&target.serial));
@@ -444,30 +446,27 @@ impl Sockets {
                 let is_keyed = message.is_keyed;
                 let progress = is_keyed.then(Arc::<Progress>::default);
                 if let Some(progress) = &progress
-                    && let Some(first) = self.first(&message.id, handle, progress)
+                    && let Some(first) = self.first_copy(&message.id, handle, progress)
                 {
+                    // A repetition is not written again, and gets the result of the first copy.
                     first.follow(answers.ticket(position), message.ack);
                     taken += 1;
                     continue;
                 }
 
-                let ticket = |ack| {
-                    (
-                        answers.ticket(position).with_progress(progress.clone()),
-                        ack,
-                    )
-                };
                 let publish = || publication.get_or_init(|| Arc::new(Publication::new(message)));
                 let content = PushContent {
                     tail,
                     publication: handle.kind.can().encode_messages.then(publish),
                 };
-                let status = queue.push(
-                    content,
-                    (message.ack != Ack::None).then(|| ticket(message.ack)),
-                );
+                let ticket = (message.ack != Ack::None).then(|| {
+                    let ticket = answers.ticket(position).with_progress(progress.clone());
+                    ticket.with_ack(message.ack)
+                });
+                let status = queue.push(content, ticket);
                 taken += usize::from(status == TargetStatus::Written);
 
+                // The message has not entered the outbox, so its repetition counts as new.
                 if is_keyed && status != TargetStatus::Written {
                     self.connection_context
                         .keyed
@@ -574,12 +573,13 @@ impl Sockets {
     /// Records a message with a key that waits for a detached client. Returns whether the message
     /// is new to this connection.
     pub(super) fn remember(&self, message: &MessageId, handle: &Handle) -> bool {
-        self.first(message, handle, &Progress::queued()).is_none()
+        self.first_copy(message, handle, &Progress::queued())
+            .is_none()
     }
 
     /// Returns the progress of a message that has come to this connection before; otherwise records
     /// `progress`.
-    fn first(
+    fn first_copy(
         &self,
         message: &MessageId,
         handle: &Handle,
@@ -601,6 +601,7 @@ impl Sockets {
         }
 
         let digest = push::key::digest(message);
+        // Each app has its own keys. Only a user or a topic names the app of a message.
         let mut ids = delivery.connections().iter();
         let handle = ids.find_map(|id| {
             self.table

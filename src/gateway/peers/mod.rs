@@ -55,7 +55,8 @@ pub(super) async fn listen(
             }
             (stream, from) = listener.accept(), if links.len() < streams_max => {
                 let Some(permit) = unidentified.take(from.ip()) else {
-                    context.connection_context.metrics.peer_refused(&io::ErrorKind::QuotaExceeded.into());
+                    let metrics = &context.connection_context.metrics;
+                    metrics.peer_refused(&io::ErrorKind::QuotaExceeded.into());
                     continue;
                 };
 
@@ -65,7 +66,8 @@ pub(super) async fn listen(
                 let routes = Arc::clone(&routes);
 
                 links.spawn(async move {
-                    if let Err(error) = serve(stream, permit, &me, &context, &deliveries, &routes).await {
+                    let served = serve(stream, permit, &me, &context, &deliveries, &routes).await;
+                    if let Err(error) = served {
                         tracing::debug!(%from, %error, "a peer stream ended");
                     }
                 });

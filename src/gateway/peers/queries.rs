@@ -59,7 +59,10 @@ pub(crate) async fn serve(
         loop {
             let (id, answer) = tokio::select! {
                 asked = reader.next::<QueryRequest>(), if open.len() < open_max => {
-                    let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else { return Ok(()) };
+                    let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else {
+                        return Ok(());
+                    };
+
                     match ask {
                         ask if is_lasting(&ask) && open_calls.len() >= CALLS_MAX => {
                             context.connection_context.metrics.limit_exceeded("open_calls");
@@ -68,7 +71,10 @@ pub(crate) async fn serve(
                         ask if is_lasting(&ask) => {
                             let (outcome, cancellation) = abortable(carry_out(context, ask));
                             cancellations.insert(id, cancellation);
-                            open_calls.push(outcome.map(move |answer| (id, answer.unwrap_or(GatewayAnswer::Noted))));
+                            // A cancelled call is answered, too.
+                            open_calls.push(outcome.map(move |answer| {
+                                (id, answer.unwrap_or(GatewayAnswer::Noted))
+                            }));
                             continue;
                         }
                         GatewayAsk::CancelCall(call) => {

@@ -51,6 +51,7 @@ impl KeyedMessagesOfApps {
         }
 
         let app = app.unwrap_or_default();
+        // `entry` would allocate the name for every message.
         if !self.apps.contains_key(app) {
             self.apps.insert(app.to_owned(), KeyedMessages::default());
         }
@@ -79,6 +80,7 @@ impl KeyedMessagesOfApps {
     /// Removes expired entries. Beyond the shares of all apps, the apps with the most entries lose
     /// their oldest ones.
     fn sweep(&mut self, now: Instant, limits: &PeerLimits) {
+        // `make_room` leaves fewer entries than its limit, and here no new one needs a place.
         let mut remembered_max = limits.remembered_max + 1;
         loop {
             let cut = PeerLimits {
@@ -111,17 +113,43 @@ type ShortId = [u8; 16];
 /// Recent messages with a key of one app.
 #[derive(Debug, Default)]
 pub(crate) struct KeyedMessages {
-    /// Digest of each body with its expiry, by message id. The map drops an entry that came with a
-    /// client only after the entries before it.
-    bodies: ExpiringMap<ShortId, (u64, Instant), Instant>,
+    /// Bodies by message id. The map drops an entry that came with a client only after the entries
+    /// before it, so each body has its expiry, too.
+    bodies: ExpiringMap<ShortId, Body, Instant>,
     taken: Copies,
+}
+
+/// Body for which a key stands.
+#[derive(Debug, Clone, Copy)]
+struct Body {
+    digest: u64,
+    expiry: Instant,
 }
 
 /// Progress of messages at connections. It goes by serial, which stays when the session changes.
 #[derive(Debug, Default)]
 struct Copies {
-    by_connection: BTreeMap<(Serial, ShortId), (Arc<Progress>, Instant)>,
-    by_expiry: BTreeSet<(Instant, Serial, ShortId)>,
+    by_connection: BTreeMap<CopyKey, MessageCopy>,
+    by_expiry: BTreeSet<(Instant, CopyKey)>,
+}
+
+/// Message at one connection. The serial comes first, so the keys of a connection form a range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CopyKey {
+    serial: Serial,
+    id: ShortId,
+}
+
+impl CopyKey {
+    fn new(serial: Serial, id: ShortId) -> Self {
+        Self { serial, id }
+    }
+}
+
+#[derive(Debug)]
+struct MessageCopy {
+    progress: Arc<Progress>,
+    expiry: Instant,
 }
 
 /// Messages of a resumed client that its outbox has to know of, each with its progress.
@@ -149,7 +177,7 @@ impl KeyedMessages {
         let is_same = self.body(&id, now).is_none_or(|known| known == digest);
         if is_same {
             let expiry = now + limits.remembered_for;
-            self.bodies.insert(id, (digest, expiry), expiry);
+            self.bodies.insert(id, Body { digest, expiry }, expiry);
         }
         is_same
     }
@@ -164,7 +192,7 @@ impl KeyedMessages {
         now: Instant,
         limits: &PeerLimits,
     ) -> Option<Arc<Progress>> {
-        let key = (serial, id_digest(message));
+        let key = CopyKey::new(serial, id_digest(message));
         if let Some(first) = self.taken.get(&key, now) {
             return Some(Arc::clone(first));
         }
@@ -177,19 +205,19 @@ impl KeyedMessages {
 
     /// Removes a message that was not written after all.
     pub(crate) fn forget(&mut self, message: &MessageId, serial: Serial) {
-        self.taken.remove(&(serial, id_digest(message)));
+        self.taken.remove(&CopyKey::new(serial, id_digest(message)));
     }
 
     /// Takes the messages of a connection whose client resumes, the newest first.
     pub(crate) fn hand_over(&mut self, serial: Serial, now: Instant) -> Vec<KeyedMessage> {
         let mut copies = self.taken.take_of(serial);
-        copies.retain(|(expiry, ..)| *expiry > now);
-        copies.sort_unstable_by_key(|(expiry, ..)| std::cmp::Reverse(*expiry));
+        copies.retain(|(_, copy)| copy.expiry > now);
+        copies.sort_unstable_by_key(|(_, copy)| std::cmp::Reverse(copy.expiry));
 
         let mut messages = Vec::with_capacity(copies.len());
         let mut reply_bytes = 0;
-        for (expiry, id, progress) in copies {
-            let (status, mut reply) = progress.result();
+        for (id, copy) in copies {
+            let (status, mut reply) = copy.progress.result();
             if let Some(Ok(text)) = &reply {
                 reply_bytes += text.len();
                 if reply_bytes > REPLY_BYTES_MAX {
@@ -197,7 +225,7 @@ impl KeyedMessages {
                 }
             }
 
-            let left_ms = u32::try_from(millis(expiry - now)).unwrap_or(u32::MAX);
+            let left_ms = u32::try_from(millis(copy.expiry - now)).unwrap_or(u32::MAX);
             messages.push(KeyedMessage {
                 id,
                 body: self.body(&id, now),
@@ -228,7 +256,7 @@ impl KeyedMessages {
 
         for message in earlier {
             let id = message.id;
-            let key = (serial, id);
+            let key = CopyKey::new(serial, id);
             let expiry =
                 now + Duration::from_millis(message.left_ms.into()).min(limits.remembered_for);
             if !self.adopt_body(&message, expiry, now, limits) {
@@ -246,24 +274,23 @@ impl KeyedMessages {
         }
 
         for (id, expiry) in replay {
+            let key = CopyKey::new(serial, id);
             // The replayed copy takes over the ticket of a repetition that is queued.
-            if self.taken.get(&(serial, id), now).is_none() {
+            if self.taken.get(&key, now).is_none() {
                 let progress = Arc::<Progress>::default();
-                self.taken
-                    .insert((serial, id), Arc::clone(&progress), expiry);
+                self.taken.insert(key, Arc::clone(&progress), expiry);
                 inheritance.replayed.insert(id, progress);
             }
         }
 
+        // No further entry needs a place, so all of `remembered_max` may stay.
         self.taken.make_room(now, limits.remembered_max + 1);
         inheritance
     }
 
     fn body(&self, id: &ShortId, now: Instant) -> Option<u64> {
-        self.bodies
-            .get(id)
-            .filter(|(_, expiry)| *expiry > now)
-            .map(|(digest, _)| *digest)
+        let body = self.bodies.get(id)?;
+        (body.expiry > now).then_some(body.digest)
     }
 
     /// Learns the body of a message from another gateway. Returns `false` if its key stands for
@@ -283,7 +310,8 @@ impl KeyedMessages {
         }
 
         make_room(&mut self.bodies, now, limits);
-        self.bodies.insert(message.id, (digest, expiry), expiry);
+        self.bodies
+            .insert(message.id, Body { digest, expiry }, expiry);
         true
     }
 }
@@ -312,60 +340,51 @@ impl Copies {
         self.by_connection.len()
     }
 
-    fn get(&self, key: &(Serial, ShortId), now: Instant) -> Option<&Arc<Progress>> {
-        self.by_connection
-            .get(key)
-            .filter(|(_, expiry)| *expiry > now)
-            .map(|(progress, _)| progress)
+    fn get(&self, key: &CopyKey, now: Instant) -> Option<&Arc<Progress>> {
+        let copy = self.by_connection.get(key)?;
+        (copy.expiry > now).then_some(&copy.progress)
     }
 
-    fn insert(
-        &mut self,
-        (serial, id): (Serial, ShortId),
-        progress: Arc<Progress>,
-        expiry: Instant,
-    ) {
-        if let Some((_, former)) = self.by_connection.insert((serial, id), (progress, expiry)) {
-            self.by_expiry.remove(&(former, serial, id));
+    fn insert(&mut self, key: CopyKey, progress: Arc<Progress>, expiry: Instant) {
+        let copy = MessageCopy { progress, expiry };
+        if let Some(former) = self.by_connection.insert(key, copy) {
+            self.by_expiry.remove(&(former.expiry, key));
         }
-        self.by_expiry.insert((expiry, serial, id));
+        self.by_expiry.insert((expiry, key));
     }
 
-    fn remove(&mut self, key: &(Serial, ShortId)) {
-        if let Some((_, expiry)) = self.by_connection.remove(key) {
-            self.by_expiry.remove(&(expiry, key.0, key.1));
+    fn remove(&mut self, key: &CopyKey) {
+        if let Some(copy) = self.by_connection.remove(key) {
+            self.by_expiry.remove(&(copy.expiry, *key));
         }
     }
 
-    /// Removes and returns the entries of a connection, each with its expiry.
-    fn take_of(&mut self, serial: Serial) -> Vec<(Instant, ShortId, Arc<Progress>)> {
-        let of_connection = (serial, [0; 16])..=(serial, [u8::MAX; 16]);
+    /// Removes and returns the entries of a connection.
+    fn take_of(&mut self, serial: Serial) -> Vec<(ShortId, MessageCopy)> {
+        let of_connection = CopyKey::new(serial, [0; 16])..=CopyKey::new(serial, [u8::MAX; 16]);
         let mut copies = Vec::new();
-        for ((_, id), (progress, expiry)) in
-            self.by_connection.extract_if(of_connection, |_, _| true)
-        {
-            self.by_expiry.remove(&(expiry, serial, id));
-            copies.push((expiry, id, progress));
+        for (key, copy) in self.by_connection.extract_if(of_connection, |_, _| true) {
+            self.by_expiry.remove(&(copy.expiry, key));
+            copies.push((key.id, copy));
         }
         copies
     }
 
     /// Removes expired entries, and the oldest ones until fewer than `max` are left.
     fn make_room(&mut self, now: Instant, max: usize) {
-        while let Some(&(expiry, serial, id)) = self.by_expiry.first()
+        while let Some(&(expiry, key)) = self.by_expiry.first()
             && (expiry <= now || self.len() >= max)
         {
             self.by_expiry.pop_first();
-            self.by_connection.remove(&(serial, id));
+            self.by_connection.remove(&key);
         }
     }
 }
 
 /// Removes expired entries, and makes room for one more.
 fn make_room<V>(entries: &mut ExpiringMap<ShortId, V, Instant>, now: Instant, limits: &PeerLimits) {
-    while entries.pop_expired(now).is_some() || entries.pop_if_full(limits.remembered_max).is_some()
-    {
-    }
+    let max = limits.remembered_max;
+    while entries.pop_expired(now).is_some() || entries.pop_if_full(max).is_some() {}
 }
 
 #[cfg(test)]
@@ -447,7 +466,7 @@ mod tests {
             let has = |status| {
                 keyed
                     .taken
-                    .get(&(9, id_digest(&id(status))), Instant::now())
+                    .get(&CopyKey::new(9, id_digest(&id(status))), Instant::now())
                     .is_some()
             };
             assert!(statuses[..received].iter().copied().all(has));

@@ -149,6 +149,7 @@ impl LateBroadcasts {
                 .is_some_and(|moved| resolved < moved.onward.known_at)
         };
 
+        // A topic with an empty name stands for all clients of its app.
         let (app, name) = topic.map_or((None, ""), |topic| scope::split(topic));
         match topic.filter(|_| !name.is_empty()) {
             Some(topic) => elsewhere

@@ -170,8 +170,9 @@ impl ReplayBuffer {
     /// Place of a message among the waiting ones. A push to the client alone comes here only with
     /// its second attempt, so later messages of its sender may have come first.
     fn place_of(&self, tail: &PushTail) -> Option<usize> {
-        let Some(order) = tail.order().filter(|_| !tail.is_shared()) else {
-            return Some(self.waiting.len());
+        let order = match tail.order() {
+            Some(order) if !tail.is_shared() => order,
+            _ => return Some(self.waiting.len()),
         };
         let is_later = |other: &Arc<PushTail>| other.order().is_some_and(|of| order.precedes(of));
         if self.sent.iter().any(is_later) {

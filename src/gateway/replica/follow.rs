@@ -115,9 +115,11 @@ impl WatchFollower {
         self.outgoing.clear();
         self.stamps.clear();
         self.found.clear();
+        // The next node gets the lookups that the last one has not answered.
         for lookup in self.lookups.drain(..) {
             self.replica.requests.look_up(lookup);
         }
+        // A watch can go on after a complete snapshot, but not in the middle of one.
         if self.aside.as_ref().is_some_and(|aside| !aside.complete) {
             self.aside = None;
         }
@@ -137,6 +139,7 @@ impl WatchFollower {
             None => (!self.writer().store.is_whole(), self.writer().loaded_to),
         };
         if self.replica.users_max.is_some() {
+            // The new node does not know yet which users and topics this replica holds.
             let held: Vec<_> = if self.snapshot.is_some() {
                 Vec::new()
             } else {
@@ -176,6 +179,8 @@ impl WatchFollower {
             (false, true) if is_full => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
             (true, true) if is_full => {}
             (true, false) | (false, true) => {}
+            // A partial replica must not go on with all topics, and a node of an earlier release
+            // can't supply missing ones.
             (true, true) | (false, false) => {
                 self.restart_from(WatchFrom::Sessions);
                 return Err(WatchEnd::OtherTopics);
@@ -249,6 +254,7 @@ impl WatchFollower {
                     keep: keep && *need == Need::Recurring,
                 }
             }
+            // The node is too old for this lookup. Dropping it ends the wait of its asker.
             _ => return,
         };
 
@@ -358,6 +364,7 @@ impl WatchFollower {
                 revision, events, ..
             } => {
                 self.on_news(WatchNews::Changes(revision, &events));
+                // Changes may be repeated, and apply only once.
                 if revision > self.writer().store.revision() {
                     self.replica.departed.note(revision, &events);
                     self.replica.reachability.note(&events);
@@ -378,6 +385,7 @@ impl WatchFollower {
                 self.writer().advance(revision);
                 self.show_if_newer();
 
+                // While a snapshot is built aside, a stamp proves nothing about the shown state.
                 if let Some(stamp) = stamp
                     && self.aside.is_none()
                 {
@@ -501,6 +509,7 @@ impl WatchFollower {
 
     fn show_if_newer(&mut self) {
         if self.show_snapshot() {
+            // These changes do not begin at the state that was shown, so they are dropped.
             self.shown.take_member_changes();
             self.show_members(None);
             self.replica.waiters.note_gap();

@@ -93,8 +93,12 @@ async fn run(
             () = replica.requests.added.notified() => {}
             Ok(()) = owner.is_draining.changed() => follower.filter(owner.filter()),
             () = replica.wanted.notified(), if follower.may_stamp() => follower.stamp(true),
-            () = replica.reachability.read_is_due(), if follower.may_stamp() => follower.stamp(true),
-            () = tokio::task::yield_now(), if follower.holds_dead() => follower.reclaim(RECLAIM_SLICE),
+            () = replica.reachability.read_is_due(), if follower.may_stamp() => {
+                follower.stamp(true);
+            }
+            () = tokio::task::yield_now(), if follower.holds_dead() => {
+                follower.reclaim(RECLAIM_SLICE);
+            }
         }
     }
 }
@@ -130,7 +134,12 @@ pub(crate) async fn follow(
                     if revision > before {
                         tracing::info!(%node, %why, revision, "a watch ended; asking another node");
                     } else {
-                        tracing::debug!(%node, %why, revision, "a watch ended without a change; asking another node");
+                        tracing::debug!(
+                            %node,
+                            %why,
+                            revision,
+                            "a watch ended without a change; asking another node"
+                        );
                     }
                 }
                 Err(error) => {

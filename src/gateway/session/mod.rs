@@ -166,7 +166,11 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     return Ok(());
                 }
                 RenewalEnd::Lost => {
-                    tracing::warn!(gateway = %self.open.gateway, epoch = opened, "the gateway's session is over; opening another one");
+                    tracing::warn!(
+                        gateway = %self.open.gateway,
+                        epoch = opened,
+                        "the gateway's session is over; opening another one"
+                    );
                     self.lease.lose();
                     report_change(&self.lease, &self.metrics);
                     self.session.send_replace(None);
@@ -199,7 +203,13 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     );
                     self.obstacles.note(None);
                     report_change(&self.lease, &self.metrics);
-                    tracing::info!(gateway = %self.open.gateway, epoch, lease_ms, attempt = self.open.attempt, "the gateway has a session");
+                    tracing::info!(
+                        gateway = %self.open.gateway,
+                        epoch,
+                        lease_ms,
+                        attempt = self.open.attempt,
+                        "the gateway has a session"
+                    );
                     return Ok(epoch);
                 }
                 Ok(Answer::Taken { epoch }) => {
@@ -256,12 +266,21 @@ impl<A: DirectoryClient> SessionKeeper<A> {
 
         let told = Deadline::after(END_TIMEOUT).limit(async {
             while let Err(failure) = self.ask.ask_once(body.clone()).await {
-                tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "the gateway's session is not ended yet");
+                tracing::debug!(
+                    gateway = %self.open.gateway,
+                    epoch,
+                    %failure,
+                    "the gateway's session is not ended yet"
+                );
                 sleep(random::jittered(RENEW_PAUSE, 0.5)).await;
             }
         });
         if told.await.is_err() {
-            tracing::warn!(gateway = %self.open.gateway, epoch, "the directory was not told that the gateway's session is over; its lease will run out");
+            tracing::warn!(
+                gateway = %self.open.gateway,
+                epoch,
+                "the directory was not told that the gateway's session is over; its lease will run out"
+            );
         }
 
         self.session.send_replace(None);
@@ -314,7 +333,12 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     Ok(Answer::Gone) => return RenewalEnd::Lost,
                     Ok(other) => tracing::error!(?other, "an answer to another question"),
                     Err(failure) => {
-                        tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "a renewal failed; repeating it soon");
+                        tracing::debug!(
+                            gateway = %self.open.gateway,
+                            epoch,
+                            %failure,
+                            "a renewal failed; repeating it soon"
+                        );
                         note_no_quorum(&self.no_quorum, &failure);
                         self.obstacles.note(Some(Obstacle::Failed(failure)));
                         (self.on_renewal)(false);

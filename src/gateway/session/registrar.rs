@@ -110,7 +110,7 @@ pub(crate) struct Registrar<A> {
     last_seq: u64,
     registers: BTreeMap<Serial, Arc<Handle>>,
     /// Connections that wait for ownership and are registered once more.
-    again: VecDeque<Arc<Handle>>,
+    repeats: VecDeque<Arc<Handle>>,
     unregisters: VecDeque<Unregistration>,
     joins: TopicJoins,
     takeovers: Takeovers,
@@ -118,7 +118,7 @@ pub(crate) struct Registrar<A> {
     under_way: VecDeque<SentBatch>,
     asked: FuturesUnordered<BoxFuture<'static, (u64, Result<Answer, Failure>)>>,
     failures: u32,
-    again_at: Option<Instant>,
+    resend_at: Option<Instant>,
     idle: Vec<oneshot::Sender<()>>,
 }
 
@@ -173,7 +173,7 @@ impl<A: DirectoryClient> Registrar<A> {
             last_serial: switchboard_runtime::simulation::used_serials(),
             last_seq: 0,
             registers: BTreeMap::new(),
-            again: VecDeque::new(),
+            repeats: VecDeque::new(),
             unregisters: VecDeque::new(),
             joins: TopicJoins::default(),
             takeovers: Takeovers::default(),
@@ -181,7 +181,7 @@ impl<A: DirectoryClient> Registrar<A> {
             under_way: VecDeque::new(),
             asked: FuturesUnordered::new(),
             failures: 0,
-            again_at: None,
+            resend_at: None,
             idle: Vec::new(),
         }
     }
@@ -204,6 +204,7 @@ impl<A: DirectoryClient> Registrar<A> {
                 Some((seq, result)) = self.asked.next() => self.answered(seq, result),
                 Some(command) = self.channels.commands.recv() => {
                     self.take(command);
+                    // Commands that wait already can share the next batch.
                     while let Ok(more) = self.channels.commands.try_recv() {
                         self.take(more);
                     }
@@ -212,7 +213,9 @@ impl<A: DirectoryClient> Registrar<A> {
                     self.take_emptied();
                     self.note_wait();
                 }
-                () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => self.send_again().await,
+                () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
+                    self.send_again().await;
+                }
             }
         }
     }
@@ -232,7 +235,7 @@ impl<A: DirectoryClient> Registrar<A> {
             } => self.replace_by_alias(&former, alias, done),
             RegistrarCommand::Forget(id) => self.forget_one(id),
             RegistrarCommand::RepeatPending => {
-                self.again = self
+                self.repeats = self
                     .table
                     .all()
                     .into_iter()
@@ -275,6 +278,7 @@ impl<A: DirectoryClient> Registrar<A> {
         // Without a session it waits in the table for the next one.
         let Some(epoch) = self.epoch else { return };
         handle.set_registering(epoch);
+        // Serials have to reach the directory in order, so none overtakes a held one.
         if is_takeover || !self.takeovers.held.is_empty() {
             self.takeovers.held.insert(self.last_serial, handle);
         } else {
@@ -295,7 +299,7 @@ impl<A: DirectoryClient> Registrar<A> {
 
     /// Asks for the answer that held registrations need. A read takes no entry in the log.
     fn probe(&mut self) {
-        if self.takeovers.held.is_empty() || self.takeovers.is_probing || self.again_at.is_some() {
+        if self.takeovers.held.is_empty() || self.takeovers.is_probing || self.resend_at.is_some() {
             return;
         }
 
@@ -311,6 +315,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.table.leave_topics(handle.serial());
         self.take_emptied();
 
+        // If the directory has nothing to remove, dropping `done` releases the caller.
         let was_there = self.table.leave(handle);
         let was_sent = self.take_unsent(handle.serial()).is_none();
         if was_there && was_sent && self.epoch.is_some() {
@@ -351,12 +356,12 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn queued(&self) -> usize {
-        self.registers.len() + self.again.len() + self.unregisters.len() + self.joins.queued()
+        self.registers.len() + self.repeats.len() + self.unregisters.len() + self.joins.queued()
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        if self.again_at.is_some() {
-            return self.again_at;
+        if self.resend_at.is_some() {
+            return self.resend_at;
         }
 
         let has_room = self.epoch.is_some() && self.under_way.len() < self.limits.batches_in_flight;
@@ -382,7 +387,7 @@ impl<A: DirectoryClient> Registrar<A> {
             let is_due =
                 self.under_way.is_empty() || waited || self.queued() >= self.limits.batch_ops;
             let has_room =
-                self.under_way.len() < self.limits.batches_in_flight && self.again_at.is_none();
+                self.under_way.len() < self.limits.batches_in_flight && self.resend_at.is_none();
             if self.queued() == 0 || !is_due || !has_room {
                 return;
             }
@@ -420,7 +425,7 @@ impl<A: DirectoryClient> Registrar<A> {
             && self.joins.queued() == 0
         {
             let next = self.registers.pop_first().map(|(_, handle)| handle);
-            let Some(handle) = next.or_else(|| self.again.pop_front()) else {
+            let Some(handle) = next.or_else(|| self.repeats.pop_front()) else {
                 break;
             };
 
@@ -435,14 +440,13 @@ impl<A: DirectoryClient> Registrar<A> {
 
         let mut waiters = Vec::new();
         while ops.len() - topic_ops < ops_max
-            && let Some(Unregistration {
-                serial,
-                reason,
-                done,
-            }) = self.unregisters.pop_front()
+            && let Some(next) = self.unregisters.pop_front()
         {
-            ops.push(Op::Unregister { serial, reason });
-            if let Some(done) = done {
+            ops.push(Op::Unregister {
+                serial: next.serial,
+                reason: next.reason,
+            });
+            if let Some(done) = next.done {
                 waiters.push(done);
             }
         }
@@ -475,10 +479,10 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     async fn send_again(&mut self) {
-        if self.again_at.is_none_or(|at| at > Instant::now()) {
+        if self.resend_at.is_none_or(|at| at > Instant::now()) {
             return;
         }
-        self.again_at = None;
+        self.resend_at = None;
 
         let open: Vec<Batch> = self
             .under_way
@@ -505,6 +509,7 @@ impl<A: DirectoryClient> Registrar<A> {
                 if let Some(sent) = self.under_way.iter_mut().find(|sent| sent.seq() == seq) {
                     sent.done = Some(done);
                 }
+                // Outcomes take effect in the order of the batches, whichever answer comes first.
                 while let Some(sent) = self.under_way.pop_front_if(|sent| sent.done.is_some()) {
                     self.conclude(sent);
                 }
@@ -546,9 +551,12 @@ impl<A: DirectoryClient> Registrar<A> {
         }
 
         for (handle, outcome) in handles.iter().zip(done.ops.iter().skip(topic_ops)) {
+            // The connection has left or is about to, and will be unregistered.
+            if handle.is_ending() {
+                continue;
+            }
+
             let close_reason = match outcome {
-                // The connection has left or is about to, and will be unregistered.
-                _ if handle.is_ending() => continue,
                 OpOutcome::Registered { granted, .. } => {
                     let grant = ConnectionGrant {
                         epoch: batch.epoch,
@@ -576,6 +584,7 @@ impl<A: DirectoryClient> Registrar<A> {
         }
 
         for waiter in waiters {
+            // The caller may have stopped waiting.
             let _ = waiter.send(());
         }
     }
@@ -585,11 +594,12 @@ impl<A: DirectoryClient> Registrar<A> {
         self.asked.clear();
         self.takeovers.is_probing = false;
 
+        // The limit of the exponent only keeps the shift from overflowing.
         let pause = PAUSE_MIN
             .saturating_mul(1 << self.failures.min(10))
             .min(PAUSE_MAX);
         self.failures += 1;
-        self.again_at = Some(Instant::now() + random::jittered(pause, 0.5));
+        self.resend_at = Some(Instant::now() + random::jittered(pause, 0.5));
     }
 
     /// Drops a batch that the directory refuses. No later one was applied, so they move up by one.
@@ -636,11 +646,11 @@ impl<A: DirectoryClient> Registrar<A> {
         self.registers.clear();
         self.takeovers.held.clear();
         self.takeovers.is_probing = false;
-        self.again.clear();
+        self.repeats.clear();
         self.unregisters.clear();
         self.joins.forget();
         self.waiting_since = None;
-        self.again_at = None;
+        self.resend_at = None;
         self.failures = 0;
         self.last_seq = 0;
     }
@@ -668,10 +678,12 @@ impl<A: DirectoryClient> Registrar<A> {
         for handle in self.registers.values() {
             handle.set_registering(epoch);
         }
-        for (_, handle) in self
+
+        // The directory lists a connection with a successor only under that alias.
+        let replaced = self
             .registers
-            .extract_if(.., |serial, _| self.table.successor(*serial).is_some())
-        {
+            .extract_if(.., |serial, _| self.table.successor(*serial).is_some());
+        for (_, handle) in replaced {
             grant_unlisted(&handle, epoch);
         }
 

@@ -2,13 +2,13 @@
 
 use switchboard_directory::Epoch;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::{Ack, TargetStatus};
+use switchboard_wire::peer::TargetStatus;
 
 use super::ConnectionContext;
 use crate::connection::buffer_limits::BufferLimits;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::outbox::{self, EnqueueOutcome, Outbox, PushContent};
-use crate::delivery_results::Ticket;
+use crate::delivery_results::AckTicket;
 
 /// Outbox of a client while messages are added to it.
 #[derive(Debug)]
@@ -54,18 +54,20 @@ impl<'a> OutboxWriter<'a> {
     pub(crate) fn push(
         &mut self,
         content: PushContent<'_>,
-        ticket: Option<(Ticket, Ack)>,
+        ticket: Option<AckTicket>,
     ) -> TargetStatus {
+        // Without the lease, the directory may have given the place to another connection. The
+        // sender learns at once that nothing was written.
         if self.fenced && !waits_for_lease(content.tail) {
             outbox::settle(ticket, TargetStatus::Fenced);
             return TargetStatus::Fenced;
         }
 
-        let bytes = self
-            .context
-            .outbox_bytes_max(self.user, self.outbox.bytes() + content.tail.bytes());
+        // An app may allow requests above the usual limit, and one of them must not make its
+        // client a slow one.
+        let needed = self.outbox.bytes() + content.tail.bytes();
         let limits = BufferLimits {
-            bytes,
+            bytes: self.context.outbox_bytes_max(self.user, needed),
             ..self.context.outbox_limits
         };
 

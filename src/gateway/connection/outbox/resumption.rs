@@ -13,7 +13,7 @@ use switchboard_wire::recovery::{ClientState, Missed};
 
 use super::{BufferLimits, Outbox, Push, QueueSize, settle};
 use crate::connection::close_reason::CloseReason;
-use crate::delivery_results::Ticket;
+use crate::delivery_results::{AckTicket, Ticket};
 use crate::recovery::idempotency::Inheritance;
 use crate::recovery::replay_buffer::ReplayBuffer;
 
@@ -102,7 +102,7 @@ impl Resumption {
     }
 
     /// Whether this message was replayed when the client resumed here.
-    fn has_replayed(&self, tail: &PushTail) -> bool {
+    pub(super) fn has_replayed(&self, tail: &PushTail) -> bool {
         match self {
             Self::None | Self::InProgress => false,
             Self::Done { replayed, .. } => replayed.iter().any(|before| before.id() == tail.id()),
@@ -452,8 +452,9 @@ impl Outbox {
         for mut push in std::mem::take(&mut self.pushes) {
             let id = push.tail.is_keyed().then(|| id_digest(push.tail.id()));
             if let Some(first) = id.and_then(|id| repeated.get(&id)) {
+                // The client has this message already, so the sender gets the result of that copy.
                 self.queued.remove(&push);
-                if let Some((ticket, ack)) = push.ticket {
+                if let Some(AckTicket { ticket, ack }) = push.ticket {
                     first.follow(ticket, ack);
                 }
                 continue;
@@ -463,12 +464,13 @@ impl Outbox {
                 if push.tail.is_notice() {
                     progress.settle(TargetStatus::Refused);
                 } else if push.ticket.is_none() {
+                    // No sender waits, but a later repetition needs the result of this copy.
                     let ack = if push.tail.asks_for_ack() {
                         Ack::Client
                     } else {
                         Ack::Written
                     };
-                    push.ticket = Some((Ticket::without_sender(progress), ack));
+                    push.ticket = Some(Ticket::without_sender(progress).with_ack(ack));
                 }
             }
             self.pushes.push_back(push);
@@ -508,17 +510,9 @@ impl Outbox {
                 .is_some_and(|buffer| buffer.holds(tail))
     }
 
-    /// Returns the ticket of a message, unless the client has or gets a replayed copy, because the
-    /// message was sent to its old connection, too.
-    pub(super) fn unless_repeated(
-        &mut self,
-        tail: &PushTail,
-        ticket: Option<(Ticket, Ack)>,
-    ) -> Option<Option<(Ticket, Ack)>> {
-        if !self.resumption.has_replayed(tail) {
-            return Some(ticket);
-        }
-
+    /// Gives the ticket of a message to its replayed copy. If no queued copy can take the ticket,
+    /// the message counts as written.
+    pub(super) fn attach_to_replayed(&mut self, tail: &PushTail, ticket: Option<AckTicket>) {
         let replayed = self
             .pushes
             .iter_mut()
@@ -527,6 +521,5 @@ impl Outbox {
             Some(push) => push.ticket = ticket,
             None => settle(ticket, TargetStatus::Written),
         }
-        None
     }
 }

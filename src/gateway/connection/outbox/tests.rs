@@ -34,7 +34,7 @@ impl Outbox {
         &mut self,
         epoch: Epoch,
         tail: &Arc<PushTail>,
-        ticket: Option<(Ticket, Ack)>,
+        ticket: Option<AckTicket>,
         limits: BufferLimits,
     ) -> EnqueueOutcome {
         self.push(
@@ -192,7 +192,12 @@ async fn each_kind_of_acknowledgement_has_its_moment() {
         .enumerate()
     {
         assert_eq!(
-            outbox.add(5, &tail("1"), Some((answers.ticket(target), ack)), wide),
+            outbox.add(
+                5,
+                &tail("1"),
+                Some(answers.ticket(target).with_ack(ack)),
+                wide
+            ),
             EnqueueOutcome::Queued
         );
     }
@@ -374,7 +379,7 @@ fn a_returning_client_gets_missed_messages_once() {
     outbox.add(
         5,
         &named("d"),
-        Some((answers.ticket(0), Ack::Written)),
+        Some(answers.ticket(0).with_ack(Ack::Written)),
         wide,
     );
     let burst = outbox.take(1 << 20, wide);
@@ -416,14 +421,14 @@ fn broadcasts_wait_for_a_detached_client_also_with_a_ticket() {
         outbox.add(
             5,
             &shared("a"),
-            Some((answers.ticket(0), Ack::Written)),
+            Some(answers.ticket(0).with_ack(Ack::Written)),
             wide,
         );
         let burst = outbox.take(1 << 20, wide);
         outbox.add(
             5,
             &shared("b"),
-            Some((answers.ticket(1), Ack::Written)),
+            Some(answers.ticket(1).with_ack(Ack::Written)),
             wide,
         );
         outbox.close(CloseCode::NoPong.into());
@@ -446,14 +451,14 @@ async fn a_connection_that_was_taken_over_reports_its_last_burst_as_unknown() {
     outbox.add(
         5,
         &named("a"),
-        Some((answers.ticket(0), Ack::Written)),
+        Some(answers.ticket(0).with_ack(Ack::Written)),
         LIMITS,
     );
     let burst = outbox.take(1 << 20, REPLAY);
     outbox.add(
         5,
         &named("b"),
-        Some((answers.ticket(1), Ack::Written)),
+        Some(answers.ticket(1).with_ack(Ack::Written)),
         LIMITS,
     );
     outbox.close(CloseCode::Superseded.into());
@@ -715,14 +720,14 @@ async fn a_push_whose_sender_has_stopped_waiting_stays_for_the_client() {
     outbox.add(
         5,
         &named("a"),
-        Some((answers.ticket(0), Ack::Written)),
+        Some(answers.ticket(0).with_ack(Ack::Written)),
         wide,
     );
     let stalled = outbox.take(1 << 20, wide);
     outbox.add(
         5,
         &named("b"),
-        Some((answers.ticket(1), Ack::Written)),
+        Some(answers.ticket(1).with_ack(Ack::Written)),
         wide,
     );
     assert_eq!(

@@ -186,7 +186,7 @@ pub(crate) async fn fetch(
     granted: Revision,
 ) -> FetchedReplay {
     let ResumableClient {
-        token,
+        token: ResumeToken { serial, proof, .. },
         seq,
         gateway: old,
         ..
@@ -210,8 +210,8 @@ pub(crate) async fn fetch(
         known_at: known_at.unwrap_or_default(),
     };
     let ask = GatewayAsk::Resume {
-        serial: token.serial,
-        proof: token.proof,
+        serial,
+        proof,
         user: Arc::clone(user),
         seq,
         onward,
@@ -468,7 +468,9 @@ pub(crate) async fn report_late_broadcasts(context: Arc<PeerContext>, stop: Canc
         loop {
             tokio::select! {
                 () = late_broadcasts.news.notified() => {
-                    sending.extend(late_broadcasts.take().into_iter().map(|report| send(&context, report)));
+                    for report in late_broadcasts.take() {
+                        sending.push(send(&context, report));
+                    }
                 }
                 Some(()) = sending.next() => {}
             }
@@ -509,7 +511,11 @@ async fn send(context: &PeerContext, report: LateBroadcastReport) {
         if deadline.has_passed() {
             let gateway = &onward.gateway;
             let connection = onward.connection;
-            tracing::warn!(%gateway, %connection, "a client may have missed a broadcast, and its gateway could not be told");
+            tracing::warn!(
+                %gateway,
+                %connection,
+                "a client may have missed a broadcast, and its gateway could not be told"
+            );
             return;
         }
         sleep(random::jittered(RETRY_PAUSE, 0.3)).await;

@@ -98,7 +98,10 @@ impl OldGateway {
         }
 
         if !context.silent_gateways.contains(self.epoch) {
-            tracing::warn!(%gateway, "clients of this gateway start without replay, because it does not answer");
+            tracing::warn!(
+                %gateway,
+                "clients of this gateway start without replay, because it does not answer"
+            );
         }
         context
             .silent_gateways

@@ -191,8 +191,11 @@ impl StoredStreams {
 
     /// Answers the question of a cursor.
     pub(crate) async fn answer(&self, handle: &Handle, check: &Check) -> CheckResult {
+        if !self.is_subscribed(handle, &check.name) {
+            return CheckResult::Left;
+        }
+
         match check.need {
-            _ if !self.is_subscribed(handle, &check.name) => CheckResult::Left,
             Need::Local => CheckResult::Skipped,
             Need::AfterGrace => {
                 sleep(EARLY_GRACE).await;
@@ -274,12 +277,18 @@ impl StoredStreams {
         }
 
         let bounds = self.reads.bounds(stream, 0).await?;
-        Ok(match at.offset {
-            _ if at == bounds.head => Break(CheckResult::Current),
-            offset if offset >= bounds.head.offset => Break(CheckResult::Gap(bounds.head)),
-            offset if offset < bounds.oldest.offset => Break(CheckResult::Gap(bounds.oldest)),
-            _ => Continue(bounds.head.offset),
-        })
+        if at == bounds.head {
+            return Ok(Break(CheckResult::Current));
+        }
+        // The position is from another history than the one in the store.
+        if at.offset >= bounds.head.offset {
+            return Ok(Break(CheckResult::Gap(bounds.head)));
+        }
+        // The store has dropped the messages that follow the position.
+        if at.offset < bounds.oldest.offset {
+            return Ok(Break(CheckResult::Gap(bounds.oldest)));
+        }
+        Ok(Continue(bounds.head.offset))
     }
 
     fn is_meant(&self, handle: &Handle, message: &RecoveredMessage) -> bool {

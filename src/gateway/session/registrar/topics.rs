@@ -265,7 +265,11 @@ impl<A: DirectoryClient> Registrar<A> {
 
         let Op::Join { topics } = op else { return };
         if let OpOutcome::Refused(refused) = outcome {
-            tracing::warn!(%refused, topics = topics.len(), "the directory takes no more topics of this gateway");
+            tracing::warn!(
+                %refused,
+                topics = topics.len(),
+                "the directory takes no more topics of this gateway"
+            );
             self.give_up_topics(seq, op, &SubscriptionError::too_many_topics());
             return;
         }
