@@ -246,6 +246,7 @@ impl Applier {
             EntryPayload::Normal(data) => data.0.len() > LARGE_ENTRY_BYTES,
             EntryPayload::Blank | EntryPayload::Membership(_) => false,
         };
+        // `block_in_place` panics on a runtime with a single thread.
         let may_block = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let apply = || {
             catch_unwind(AssertUnwindSafe(|| self.apply_one(entry, reply))).map_err(|_| panicked())
@@ -447,6 +448,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             let began = Instant::now();
             let head = self.head.clone();
             let snapshots = self.snapshots.clone();
+            // The frozen state comes back, because another attempt may need it.
             let writing = blocking::run(move || (snapshots.write(head, &*frozen), frozen));
             let (written, returned) = writing.await.map_err(io::Error::other)?;
             frozen = returned;
@@ -454,7 +456,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             match written {
                 Ok(file) => break (file, began),
                 Err(e) if e.kind() == io::ErrorKind::StorageFull => {
-                    warn!(dir = %self.snapshots.dir.display(), error = %e, "no space for a snapshot; trying again later");
+                    warn!(
+                        dir = %self.snapshots.dir.display(),
+                        error = %e,
+                        "no space for a snapshot; trying again later"
+                    );
                     sleep(pause).await;
                     pause = (pause * 2).min(SNAPSHOT_PAUSE_MAX);
                 }

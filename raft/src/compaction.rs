@@ -112,7 +112,7 @@ pub(crate) async fn run(
     limits: &Limits,
     lagging: &LaggingMembers,
 ) {
-    let mut purged_at = 0;
+    let mut purge_target = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
 
@@ -142,6 +142,7 @@ pub(crate) async fn run(
         );
 
         let holds_too_much = bytes > thresholds.held_max;
+        // A newer snapshot would purge the entries that the receiver needs next.
         if lagging.sending.load(Ordering::Relaxed) > 0 && !holds_too_much {
             continue;
         }
@@ -149,15 +150,16 @@ pub(crate) async fn run(
         let large = bytes > thresholds.snapshot_max;
         let new_entries = applied.saturating_sub(snapshot);
         let is_due = new_entries >= thresholds.entries && bytes >= thresholds.snapshot_min;
-        let outcome = if large && snapshot > purged_at {
+        let outcome = if large && snapshot > purge_target {
             // A few large entries weigh as much as many small ones, so none of them are kept behind
             // the snapshot.
-            purged_at = snapshot;
+            purge_target = snapshot;
             raft.trigger().purge_log(snapshot).await
         } else if is_due || (large && new_entries > 0) {
             raft.trigger().snapshot().await
         } else {
             if !large {
+                // An idle member wakes less often. The next entry ends the wait.
                 let _ = Deadline::after(IDLE_INTERVAL)
                     .limit(progress.wait_for(snapshot + new_entries + 1))
                     .await;
@@ -165,9 +167,10 @@ pub(crate) async fn run(
             Ok(())
         };
 
-        if holds_too_much && purged < purged_at {
-            let former_floor = lagging.floor.fetch_max(purged_at + 1, Ordering::Relaxed);
-            if former_floor <= purged_at {
+        // openraft does not purge entries that it is streaming, so those streams must end.
+        if holds_too_much && purged < purge_target {
+            let former_floor = lagging.floor.fetch_max(purge_target + 1, Ordering::Relaxed);
+            if former_floor <= purge_target {
                 info!(
                     bytes,
                     purged,

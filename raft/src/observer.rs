@@ -47,6 +47,7 @@ impl Observer {
         let mut standing = self.bootstrap.changes();
         let mut leader: Option<NodeId> = None;
         loop {
+            // A new receiver ignores earlier applies, and misses none after this reading.
             let applied = self.progress.watch();
             let id = *applied.borrow();
             let own = leadership::own_leadership(&self.raft, self.local.id, id);
@@ -68,7 +69,11 @@ impl Observer {
 
             let own_entry = own_entry(applied, awaits_own_entry);
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { break },
+                changed = metrics.changed() => {
+                    if changed.is_err() {
+                        break;
+                    }
+                }
                 _ = standing.changed() => {}
                 () = own_entry => {}
             }
@@ -130,7 +135,11 @@ pub(crate) fn status(
         if server.current_leader == Some(*id) {
             return MemberState::Leader;
         }
-        let Some(heard) = metrics.heartbeat.as_ref().filter(|_| leads) else {
+        // Only a leader hears from the other members.
+        if !leads {
+            return MemberState::Unknown;
+        }
+        let Some(heard) = &metrics.heartbeat else {
             return MemberState::Unknown;
         };
         match heard.get(id) {
@@ -161,7 +170,11 @@ pub(crate) fn status(
         .map(|voters| voters.len() / 2 + 1)
         .max()
         .unwrap_or(0);
-    let acked = metrics.last_quorum_acked.filter(|_| leads);
+    let acked = if leads {
+        metrics.last_quorum_acked
+    } else {
+        None
+    };
 
     Status {
         id: metrics.id,

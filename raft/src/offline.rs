@@ -3,6 +3,7 @@
 //! Opening a log repairs its end, so the log is read from a copy. The result is what a start would
 //! find and do.
 
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -78,16 +79,15 @@ pub async fn survey(
     })?;
     let snapshot = newest_snapshot(&snapshot::dir_in(data_dir))?;
 
-    let io = |source| StartError::Io {
+    let io_error = |source| StartError::Io {
         path: scratch.to_owned(),
         source,
     };
     let engine = identity.engine;
-    let here = log::dir_in(data_dir, engine);
-    let copy = log::dir_in(scratch, engine);
-    std::fs::create_dir(&copy)
-        .and_then(|()| copy_files(&here, &copy))
-        .map_err(io)?;
+    let original_log = log::dir_in(data_dir, engine);
+    let copied_log = log::dir_in(scratch, engine);
+    std::fs::create_dir(&copied_log).map_err(io_error)?;
+    copy_files(&original_log, &copied_log).map_err(io_error)?;
 
     let owner = Owner {
         id: identity.id,
@@ -105,52 +105,62 @@ pub async fn survey(
         space,
     })?;
 
-    let rebuilding = StateRebuild {
+    let rebuild = StateRebuild {
         machine,
-        at: None,
+        last_applied: None,
         history: MemberHistory::default(),
     };
-    let surveyed = rebuilding
+    let outcome = rebuild
         .survey(snapshot.as_ref(), &mut opened.store, up_to)
         .await;
+    // The caller removes the copy after an error, too, so the log must be closed first.
     opened.closer.close().await;
-    let found = surveyed?;
+    let findings = outcome?;
 
-    let about = snapshot
-        .map(|file| file.len().map(|bytes| (Backup::new(file).about(), bytes)))
-        .transpose();
+    let snapshot = match snapshot {
+        Some(file) => {
+            let bytes = file.len().map_err(io_error)?;
+            Some((Backup::new(file).about(), bytes))
+        }
+        None => None,
+    };
     Ok(Survey {
         cluster: identity.cluster,
-        cluster_id: found.cluster_id,
+        cluster_id: findings.cluster_id,
         id: identity.id,
-        snapshot: about.map_err(io)?,
-        entries: found.entries,
-        committed: found.committed,
-        term: found.term,
+        snapshot,
+        entries: findings.entries,
+        committed: findings.committed,
+        term: findings.term,
         torn_bytes: counters.bytes_cut(),
-        rebuilt: found.rebuilt,
+        rebuilt: findings.rebuilt,
     })
 }
 
 /// Snapshot that a start would use. Unlike a start, this function removes nothing.
 fn newest_snapshot(dir: &Path) -> Result<Option<SnapshotFile>, StartError> {
-    let listed = || -> io::Result<Option<PathBuf>> {
-        let paths = std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
-        let paths: Vec<PathBuf> = paths.collect::<io::Result<_>>()?;
-        Ok(paths
-            .into_iter()
-            .filter(|path| path.extension().is_some_and(|found| found == "snapshot"))
-            .max())
-    };
-    let newest = listed().map_err(|source| StartError::Io {
+    let paths = snapshot_paths(dir).map_err(|source| StartError::Io {
         path: dir.to_owned(),
         source,
     })?;
+    // The names begin with the zero-padded index, so the greatest one is the newest.
+    let Some(newest) = paths.into_iter().max() else {
+        return Ok(None);
+    };
 
-    newest
-        .map(|path| snapshot::open_file(&path))
-        .transpose()
-        .map_err(|e| damaged(&e))
+    let file = snapshot::open_file(&newest).map_err(|e| damaged(&e))?;
+    Ok(Some(file))
+}
+
+fn snapshot_paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension() == Some(OsStr::new("snapshot")) {
+            paths.push(path);
+        }
+    }
+    Ok(paths)
 }
 
 fn damaged(what: &impl ToString) -> StartError {
@@ -183,7 +193,7 @@ struct LogFindings {
 /// State between the snapshot and the last wanted entry.
 struct StateRebuild<'a> {
     machine: &'a dyn StateMachine,
-    at: Option<LogId>,
+    last_applied: Option<LogId>,
     history: MemberHistory,
 }
 
@@ -194,21 +204,21 @@ impl StateRebuild<'_> {
         store: &mut LogStore,
         up_to: UpTo,
     ) -> Result<LogFindings, StartError> {
-        let reading = |e: io::Error| damaged(&format!("the log: {e}"));
-        let state = store.get_log_state().await.map_err(reading)?;
+        let log_error = |e: io::Error| damaged(&format!("the log: {e}"));
+        let state = store.get_log_state().await.map_err(log_error)?;
         let mut reader = store.get_log_reader().await;
-        let vote = reader.read_vote().await.map_err(reading)?;
-        let known = store.read_committed().await.map_err(reading)?;
+        let vote = reader.read_vote().await.map_err(log_error)?;
+        let commit_mark = store.read_committed().await.map_err(log_error)?;
 
         if let Some(file) = snapshot {
             file.restore(self.machine)
                 .map_err(|e| damaged(&format!("{}: {e}", file.path().display())))?;
-            self.at = file.head.meta.last_log_id;
+            self.last_applied = file.head.meta.last_log_id;
             self.history = file.head.history.clone();
         }
 
         let purged = state.last_purged_log_id;
-        let covered = self.at;
+        let covered = self.last_applied;
         if purged.map(|id| id.index) > covered.map(|id| id.index) {
             let missing = format!(
                 "the log is purged up to {purged:?}, but the snapshot covers only {covered:?}"
@@ -216,7 +226,8 @@ impl StateRebuild<'_> {
             return Err(damaged(&missing));
         }
 
-        let committed = known.max(covered);
+        // A snapshot contains only committed entries, even if the log's mark is behind it.
+        let committed = commit_mark.max(covered);
         let target = match up_to {
             UpTo::Committed => committed,
             UpTo::Everything => state.last_log_id.max(covered),
@@ -230,14 +241,14 @@ impl StateRebuild<'_> {
             .map(|last| (first, last.index));
         let terms = [
             vote.map(|vote| vote.leader_id.term),
-            self.at.map(|id| id.leader_id.term),
+            self.last_applied.map(|id| id.leader_id.term),
         ];
         Ok(LogFindings {
             cluster_id: self.history.cluster_id,
             entries,
             committed: committed.map_or(0, |id| id.index),
             term: terms.into_iter().flatten().max().unwrap_or(0),
-            rebuilt: self.at.map_or(0, |id| id.index),
+            rebuilt: self.last_applied.map_or(0, |id| id.index),
         })
     }
 
@@ -248,14 +259,12 @@ impl StateRebuild<'_> {
         target: Option<LogId>,
     ) -> Result<(), StartError> {
         let end = target.map_or(0, |id| id.index + 1);
-        let mut next = self.at.map_or(0, |id| id.index + 1);
+        let mut next = self.last_applied.map_or(0, |id| id.index + 1);
         while next < end {
             let read = reader.limited_get_log_entries(next, end).await;
             let entries = read.map_err(|e| damaged(&format!("entry {next} of the log: {e}")))?;
-            if entries
-                .first()
-                .is_none_or(|entry| entry.log_id.index != next)
-            {
+            let first_index = entries.first().map(|entry| entry.log_id.index);
+            if first_index != Some(next) {
                 return Err(damaged(&format!("entry {next} of the log is missing")));
             }
 
@@ -269,9 +278,8 @@ impl StateRebuild<'_> {
 
     fn apply(&mut self, entry: &Entry) -> Result<(), StartError> {
         let id = entry.log_id;
-        if self
-            .at
-            .is_some_and(|before| before.leader_id > id.leader_id)
+        if let Some(previous) = self.last_applied
+            && previous.leader_id > id.leader_id
         {
             return Err(damaged(&format!(
                 "entry {id} is of an older term than the one before it"
@@ -290,7 +298,7 @@ impl StateRebuild<'_> {
                 self.history.note(members.nodes());
             }
         }
-        self.at = Some(id);
+        self.last_applied = Some(id);
         Ok(())
     }
 }

@@ -356,7 +356,9 @@ impl Raft {
     pub async fn wait_applied(&self, index: u64, within: Duration) -> Result<(), ReadError> {
         tokio::select! {
             () = self.inner.tasks.stopped() => Err(ReadError::Stopped),
-            reached = Deadline::after(within).limit(self.inner.progress.wait_for(index)) => reached.map_err(|_| ReadError::Timeout),
+            reached = Deadline::after(within).limit(self.inner.progress.wait_for(index)) => {
+                reached.map_err(|_| ReadError::Timeout)
+            }
         }
     }
 
@@ -612,7 +614,10 @@ impl Raft {
                     id = self.inner.local.id
                 )),
             },
-            () = log.failed() => FatalReason::Storage(log.failure().unwrap_or("the log failed").to_owned()),
+            () = log.failed() => {
+                let failure = log.failure().unwrap_or("the log failed");
+                FatalReason::Storage(failure.to_owned())
+            }
         }
     }
 
@@ -621,6 +626,7 @@ impl Raft {
     pub async fn shutdown(&self) {
         let inner = &self.inner;
         inner.tasks.stop();
+        // The log's writer or a snapshot may be waiting for space, and would hold up the stop.
         inner.local.disk_pressure.own.close();
         if let Err(e) = inner.raft.shutdown().await {
             warn!(error = %e, "the replica did not stop cleanly");
@@ -633,6 +639,7 @@ impl Raft {
             .expect("nothing panics while it holds the files")
             .take();
         if let Some(OpenFiles { log, lock }) = files {
+            // Nobody may open the directory before the log is closed.
             log.close().await;
             drop(lock);
         }

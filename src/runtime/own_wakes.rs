@@ -65,6 +65,7 @@ pub async fn absorbing<F: Future>(mut future: Pin<&mut F>) -> F::Output {
             }
         }
 
+        // The gate has held back the last wake, so the task must schedule itself.
         context.waker().wake_by_ref();
         Poll::Pending
     })

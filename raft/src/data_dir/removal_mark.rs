@@ -70,6 +70,9 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
         source,
     })?;
 
-    warn!(to = %former.display(), "the data of a removed node was set aside; this node joins as a new one");
+    warn!(
+        to = %former.display(),
+        "the data of a removed node was set aside; this node joins as a new one"
+    );
     Ok(())
 }

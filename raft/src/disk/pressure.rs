@@ -120,7 +120,11 @@ impl DiskPressure {
             })
             .collect();
         let lacks_majority = (voters.len() - short.len()) * 2 <= voters.len();
-        let first = short.into_iter().next().filter(|_| lacks_majority);
+        let first = if lacks_majority {
+            short.into_iter().next()
+        } else {
+            None
+        };
 
         *self
             .majority

@@ -84,8 +84,13 @@ impl SpaceMonitor {
         let free = match fs2::available_space(&self.dir) {
             Ok(free) => free,
             Err(e) => {
+                // A failure leaves `u64::MAX` behind, so it is logged once.
                 if *self.free.borrow() != u64::MAX {
-                    error!(dir = %self.dir.display(), error = %e, "can't determine the free space; check the disk");
+                    error!(
+                        dir = %self.dir.display(),
+                        error = %e,
+                        "can't determine the free space; check the disk"
+                    );
                 }
                 u64::MAX
             }
@@ -97,7 +102,12 @@ impl SpaceMonitor {
             let dir = self.dir.display();
             let reserve = self.reserve;
             if short {
-                warn!(%dir, free, reserve, "the disk is nearly full: new writes are refused; free some space there");
+                warn!(
+                    %dir,
+                    free,
+                    reserve,
+                    "the disk is nearly full: new writes are refused; free some space there"
+                );
             } else {
                 info!(%dir, free, reserve, "there is space again: new writes are accepted");
             }
@@ -187,6 +197,7 @@ impl SpaceMonitor {
             .lock()
             .expect("nothing panics while it holds this") = true;
         self.changed.notify_all();
+        // Wakes the tasks in `wait_for_room`.
         self.free.send_modify(|_| ());
     }
 

@@ -57,28 +57,33 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
             continue;
         }
 
-        let alone = server
+        let voters = server
             .borrow_watched()
             .membership_config
             .voter_ids()
-            .count()
-            == 1;
-        let answered = data
+            .count();
+        let acked_ago = data
             .borrow_watched()
             .last_quorum_acked
             .map(|sent| openraft::Instant::elapsed(&*sent));
-        let ago = if alone {
+        // The only voter is a majority by itself.
+        let quorum_age = if voters == 1 {
             Duration::ZERO
         } else {
-            answered.unwrap_or(Duration::MAX)
+            acked_ago.unwrap_or(Duration::MAX)
         };
 
         let now = Instant::now();
-        missed_since = (ago >= timers.lease).then(|| missed_since.unwrap_or(now));
+        if quorum_age < timers.lease {
+            missed_since = None;
+        } else if missed_since.is_none() {
+            missed_since = Some(now);
+        }
         let pause = missed_since.is_some_and(|since| pauses(since.elapsed(), timers));
         paused.store(pause, Relaxed);
 
-        if now >= due || (ago > timers.lease / 2 && !pause) {
+        // With half of the lease gone, an additional heartbeat may still renew it in time.
+        if now >= due || (quorum_age > timers.lease / 2 && !pause) {
             due = now + timers.heartbeat;
             if raft.trigger().heartbeat().await.is_err() {
                 return;
@@ -86,7 +91,7 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
         }
 
         let check = timers.heartbeat / CHECKS_PER_HEARTBEAT;
-        let is_answered_in_time = ago <= timers.heartbeat + check;
+        let is_answered_in_time = quorum_age <= timers.heartbeat + check;
         let wake_at = if is_answered_in_time {
             due
         } else {

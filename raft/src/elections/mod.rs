@@ -209,6 +209,8 @@ impl Elections {
         let granted_otherwise = pre_votes
             .granted
             .is_some_and(|granted| granted.to != from && recent(granted.at));
+        // Of two candidates, the one with the newer log goes on, and then the one with the higher
+        // id.
         let comes_first = (request.last_log_id, from) < (answer.last_log_id, self.id);
         let stands_itself = comes_first && pre_votes.asked.is_some_and(recent);
 
@@ -256,6 +258,7 @@ impl Elections {
 fn random_between(least: Duration, most: Duration) -> Duration {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let election_timeout_min = micros(least);
+    // The range of a draw must not be empty.
     let election_timeout_max = micros(most).max(election_timeout_min.saturating_add(1));
 
     let range = Config {

@@ -98,7 +98,12 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
         }
 
         if intact < bytes.len() {
-            warn!(file = %file.display(), offset = intact, bytes = bytes.len() - intact, "cut a torn write off the log");
+            warn!(
+                file = %file.display(),
+                offset = intact,
+                bytes = bytes.len() - intact,
+                "cut a torn write off the log"
+            );
         }
         let open = OpenOptions::new().write(true).open(file).map_err(in_file)?;
         open.set_len(intact as u64)
@@ -121,6 +126,7 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
         std::fs::remove_file(&file).map_err(|source| RecoveryError::Io { path: file, source })?;
     }
 
+    // After a kill, the end of the file before the newest may be in the page cache only.
     if let [.., older, _newest] = files.as_slice() {
         let synced = File::open(older).and_then(|file| file.sync_all());
         synced.map_err(|source| RecoveryError::Io {
@@ -224,6 +230,8 @@ fn record_at(bytes: &[u8]) -> Result<(RaftLogRecord<RaftLogTypes>, usize), io::E
 /// Reason why the unreadable record at `at` is no torn write; `None` if it is one.
 fn damage(bytes: &[u8], at: usize) -> Option<&'static str> {
     let rest = &bytes[at..];
+    // Only the head of an entry has a checksum. The length of any other record may be wrong, so the
+    // search for readable records resumes at the next byte.
     let (resume, end, short) = match extent(rest) {
         // The rest is inside this entry, even where it looks like records: proposals may contain
         // anything.

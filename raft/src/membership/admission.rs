@@ -132,7 +132,12 @@ impl Admissions {
                 )));
             }
             self.members.remove_former(former, id, peer).await?;
-            warn!(former, id, %peer, "a node has returned with an empty data directory, and replaces the former member");
+            warn!(
+                former,
+                id,
+                %peer,
+                "a node has returned with an empty data directory, and replaces the former member"
+            );
         }
 
         self.members.add(id, peer).await?;

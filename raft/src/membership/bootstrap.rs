@@ -105,7 +105,11 @@ impl Bootstrap {
                  directory, --join and a new id, or with --nodes, if it is to come back"
             ),
             other => {
-                info!(id = self.local.id, standing = ?other, "the standing of this node has changed")
+                info!(
+                    id = self.local.id,
+                    standing = ?other,
+                    "the standing of this node has changed"
+                )
             }
         }
         self.standing.send_replace(standing);
@@ -142,6 +146,7 @@ impl Bootstrap {
 
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
+        // This founder has stored something, such as a vote, but knows no members yet.
         if metrics.membership_config.nodes().next().is_none() {
             return Ok(FoundingAnswer::Underway);
         }
@@ -301,6 +306,7 @@ impl Bootstrap {
         &self,
         answers: &BTreeMap<NodeId, Result<FoundingAnswer, Refusal>>,
     ) -> Option<BTreeMap<NodeId, MemberRecord>> {
+        // Only the founder with the lowest id writes the first entry.
         if self.founders.keys().next() != Some(&self.local.id) {
             return None;
         }

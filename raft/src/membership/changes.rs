@@ -135,10 +135,10 @@ impl Members {
             return Ok(basis.index());
         }
 
-        let known = self.progress.history().directories.get(&id).copied();
+        let former_nonce = self.progress.history().directories.get(&id).copied();
         let record = match self.identify(id, peer).await? {
             JoinAnswer::Waiting { nonce, addresses }
-                if known.is_none_or(|known| known == nonce) =>
+                if former_nonce.is_none_or(|former| former == nonce) =>
             {
                 MemberRecord {
                     addresses: Addresses {
@@ -148,10 +148,10 @@ impl Members {
                     nonce,
                 }
             }
-            JoinAnswer::Stored { nonce, .. } if known == Some(nonce) => {
+            JoinAnswer::Stored { nonce, .. } if former_nonce == Some(nonce) => {
                 return Err(ChangeError::Removed(id));
             }
-            _ if known.is_some() => return Err(ChangeError::IdUsed(id)),
+            _ if former_nonce.is_some() => return Err(ChangeError::IdUsed(id)),
             JoinAnswer::Waiting { .. } => return Err(ChangeError::IdUsed(id)),
             JoinAnswer::Founder => {
                 let why = "it was started with --peers, to found a cluster of its own; start it with --join";
@@ -240,7 +240,12 @@ impl Members {
             return Ok(basis.index());
         }
 
-        info!(id, from = %before.addresses, to = %record.addresses, "recording the new addresses of a member");
+        info!(
+            id,
+            from = %before.addresses,
+            to = %record.addresses,
+            "recording the new addresses of a member"
+        );
         let change = Change::SetNodes(BTreeMap::from([(id, record)]));
         self.change(&basis, change, true).await
     }
@@ -250,6 +255,7 @@ impl Members {
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
         match self.member(&basis, id) {
+            // A repeated removal succeeds.
             Err(ChangeError::Removed(_)) => return Ok(basis.index()),
             found => found?,
         };
@@ -288,6 +294,7 @@ impl Members {
         // Without a majority this lasts, and must not keep others from the lock.
         let mut voters = self.basis()?.voters();
         self.check_majority(&voters).await?;
+        // The former member gets the whole time of an allowed silence to answer a heartbeat.
         tokio::time::sleep_until(began + self.silence_max()).await;
 
         let _guard = self.lock()?;
@@ -418,7 +425,11 @@ impl Members {
     /// Completes a change of which only the first half was made. As in the first half, removed
     /// voters do not stay as learners.
     async fn complete(&self, basis: &ChangeBasis) -> Result<u64, ChangeError> {
-        warn!(voters = ?basis.members.get_joint_config(), "completing a change of the voters that was left half-done");
+        warn!(
+            voters = ?basis.members.get_joint_config(),
+            "completing a change of the voters that was left half-done"
+        );
+        // An empty change makes openraft append the second entry.
         self.change(basis, Change::AddVoterIds(BTreeSet::new()), false)
             .await
     }
@@ -460,6 +471,7 @@ impl Members {
             .iter()
             .chain(committed.get_joint_config());
         let votes = sets.next()?.contains(&id);
+        // The sets of voters disagree about a member that is just gaining or losing its vote.
         if sets.any(|voters| voters.contains(&id) != votes) {
             return None;
         }
@@ -594,19 +606,18 @@ impl Members {
     /// second half of the change if it failed.
     async fn await_completion(&self, before: &ChangeBasis) -> Result<u64, ChangeError> {
         loop {
-            let now = self.basis().map_err(|_| ChangeError::Unknown)?;
-            if now.leadership != before.leadership {
+            let current = self.basis().map_err(|_| ChangeError::Unknown)?;
+            if current.leadership != before.leadership {
                 return Err(ChangeError::Unknown);
             }
-            if now.committed && !now.is_joint() && now.members != before.members {
-                return Ok(now.index());
+            if current.committed && !current.is_joint() && current.members != before.members {
+                return Ok(current.index());
             }
 
-            if now.is_half_done() {
+            if current.is_half_done() {
+                let second_half = Change::AddVoterIds(BTreeSet::new());
                 // The membership shows the outcome.
-                let _ = self
-                    .propose(&now, Change::AddVoterIds(BTreeSet::new()), false)
-                    .await;
+                let _ = self.propose(&current, second_half, false).await;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -629,7 +640,10 @@ impl Members {
             RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => ChangeError::Busy,
             RaftError::APIError(ClientWriteError::ChangeMembershipError(e)) => {
                 if !matches!(e, ChangeMembershipError::InProgress(_)) {
-                    warn!(error = %e, "openraft refused a change of the members that had passed every check");
+                    warn!(
+                        error = %e,
+                        "openraft refused a change of the members that had passed every check"
+                    );
                 }
                 ChangeError::Busy
             }
@@ -799,9 +813,12 @@ impl Members {
                 continue;
             }
 
-            tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { return },
-                changed = leadership.changed() => if changed.is_err() { return },
+            let has_ended = tokio::select! {
+                changed = metrics.changed() => changed.is_err(),
+                changed = leadership.changed() => changed.is_err(),
+            };
+            if has_ended {
+                return;
             }
 
             // A change in progress here holds the lock, and changes the metrics again when it is

@@ -69,9 +69,9 @@ impl Clearance {
             others.clear();
         }
 
-        let obstacle =
-            (!others.is_empty()).then(|| waits_for(&format!("it asks {}", others.join(", "))));
-        if obstacle.is_some() {
+        let mut obstacle = None;
+        if !others.is_empty() {
+            obstacle = Some(waits_for(&format!("it asks {}", others.join(", "))));
             info!(
                 ?others,
                 "the list of nodes differs from the voters, so this node asks the others before it votes"
@@ -121,6 +121,7 @@ impl Clearance {
             () = self.ask_others() => {}
         }
 
+        // The probes also end when they show an old copy, whose trust stays lost.
         if self.members.local.elections.set_trust(Trust::Cleared) == Trust::Pending {
             info!("this node has caught up or heard the others, and takes part in elections");
             *self.lock() = None;
@@ -244,6 +245,7 @@ fn obstacles(findings: &[(&str, Finding)], known: &KnownMembers) -> Option<Strin
             Finding::Later(why) => later.push(format!("{address} {why}")),
             Finding::Silent(why) => silent.push((address, format!("{address} {why}"))),
             Finding::NothingLater(id) => {
+                // A node that two addresses lead to counts as one answer.
                 if !answered.insert(*id) {
                     silent.push((address, format!("{address} leads to node {id}, too")));
                 }
@@ -254,6 +256,7 @@ fn obstacles(findings: &[(&str, Finding)], known: &KnownMembers) -> Option<Strin
         return Some(later.join("; "));
     }
 
+    // The list includes this node.
     let listed = findings.len() + 1;
     let is_member = |address: &str| {
         known

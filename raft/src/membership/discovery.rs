@@ -47,10 +47,10 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// member without a leader asks for votes several times a second.
 const SOUGHT_FOR: Duration = Duration::from_secs(10);
 
-/// Answers of one round, by address.
 /// Records of all listed nodes if all others are empty, and otherwise the obstacles.
 type Founders<'a> = Result<BTreeMap<NodeId, MemberRecord>, Vec<FoundingObstacle<'a>>>;
 
+/// Answers of one round, by address.
 type Answers = BTreeMap<String, Result<DiscoveryAnswer, LinkError>>;
 
 /// Both sides of discovery on one node.
@@ -182,6 +182,8 @@ impl Discovery {
                     self.warn_of_unlisted_members();
                     break;
                 }
+                // A spare keeps announcing itself, because the leader promotes only learners that
+                // ask.
                 Some(Admission::Spare) => self.note_admitted(),
                 Some(Admission::Pending(why)) => self.progress().obstacle = Some(why),
                 Some(Admission::Removed) => {
@@ -208,8 +210,8 @@ impl Discovery {
         };
 
         let mut applied = self.members.progress.membership();
-        // The members own the sender, so the wait can't fail.
         let id = self.members.local.id;
+        // The members own the sender, so the wait can't fail.
         let _ = applied
             .wait_for(|applied| applied.members.get(&id).is_some_and(differs))
             .await;

@@ -66,9 +66,16 @@ pub(crate) fn start(
     let detector = detector.clone();
     let can_move = !settings.nodes.is_empty();
     tasks.spawn(async move {
-        let Members { local, links, progress, .. } = &*member;
+        let Members {
+            local,
+            links,
+            progress,
+            ..
+        } = &*member;
         let exit_reason = tokio::select! {
-            address = removal::notice_twin(progress, local, links, can_move) => ExitReason::Twin(address),
+            address = removal::notice_twin(progress, local, links, can_move) => {
+                ExitReason::Twin(address)
+            }
             why = detector.run() => ExitReason::OldCopy(why),
             Some(exit_reason) = discovery.run(&bootstrap) => exit_reason,
         };

@@ -107,6 +107,7 @@ impl OldCopyDetector {
             return;
         }
 
+        // The other node is on the same branch, and has found that their leader is a second one.
         let is_alike = own.cluster_id == other.cluster_id && own.generation == other.generation;
         if is_alike && other.second_leader == Some(self.last_leader()) {
             return self.declare_old_copy(other.node);
@@ -184,7 +185,11 @@ impl OldCopyDetector {
         );
         let took_part = self.shut_out() == Trust::Cleared;
         if let Err(e) = old_copy_mark::write(&self.data_dir) {
-            warn!(error = %e, dir = %self.data_dir.display(), "can't mark the data directory as an old copy");
+            warn!(
+                error = %e,
+                dir = %self.data_dir.display(),
+                "can't mark the data directory as an old copy"
+            );
         }
 
         if took_part {
@@ -216,6 +221,7 @@ impl OldCopyDetector {
                     join_all(addresses.map(|address| self.visit(address))).await;
                 }
             }
+            // Without a list there is nowhere to search.
             std::future::pending().await
         };
         let why = tokio::select! {

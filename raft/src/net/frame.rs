@@ -235,9 +235,12 @@ impl Hello {
             [HELLO_FORMAT, hello @ ..] => {
                 let (hello, rest): (Hello, _) =
                     postcard::take_from_bytes(hello).map_err(|_| Refusal::Garbage)?;
-                let membership = postcard::from_bytes(rest)
-                    .ok()
-                    .filter(|_| hello.speaks.1 >= SENDS_MEMBERSHIP);
+                let (_, newest_version) = hello.speaks;
+                let membership = if newest_version >= SENDS_MEMBERSHIP {
+                    postcard::from_bytes(rest).ok()
+                } else {
+                    None
+                };
                 Ok(Hello {
                     membership,
                     ..hello

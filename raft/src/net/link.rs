@@ -50,7 +50,12 @@ impl Destination {
 
     /// The same destination, at the current address of a member.
     fn current(&self, local: &LocalMember) -> Destination {
-        let address = local.addresses.of(self.id).filter(|_| self.nonce != 0);
+        // Without a nonce, the destination is whichever node is at the given address.
+        let address = if self.nonce == 0 {
+            None
+        } else {
+            local.addresses.of(self.id)
+        };
         Destination {
             address: address.unwrap_or_else(|| self.address.clone()),
             ..*self

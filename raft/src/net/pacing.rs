@@ -38,6 +38,7 @@ impl Pacing {
             .expect("nothing panics while it holds the paces");
         let key = (id, address.to_owned());
         if !paces.contains_key(&key) {
+            // Only a new key grows the map, so unused paces are removed then.
             paces.retain(|_, pace| Arc::strong_count(pace) > 1 || pace.is_recent());
         }
 
@@ -115,7 +116,11 @@ impl Pace {
         if let Some(outage) = self.outage.send_replace(None)
             && outage.logged
         {
-            info!(node = self.id, after = ?outage.first.elapsed(), "a node takes connections again");
+            info!(
+                node = self.id,
+                after = ?outage.first.elapsed(),
+                "a node takes connections again"
+            );
         }
     }
 

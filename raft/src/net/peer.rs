@@ -353,6 +353,7 @@ where
         let pause = if waiting {
             self.within
         } else {
+            // The ping comes well before the other side closes an idle connection.
             self.peer.local.limits.idle_max / 3
         };
         self.timer.as_mut().reset(now + pause);
@@ -445,7 +446,8 @@ where
                         "answers out of order",
                     )));
                 }
-                // A late answer for an earlier session.
+                // A late answer for an earlier session. After a refusal the other side reads no
+                // further, so the link is lost.
                 _ if answer.is_err() => {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }

@@ -49,7 +49,7 @@ pub(super) async fn send(
         let chunk = read_chunk(&snapshot, sent, limits.snapshot_chunk_bytes).await?;
         sent += (chunk.len() - CHECKSUM_BYTES) as u64;
         if let Some(early) = decoder.next(wire).now_or_never() {
-            return answered(early?);
+            return into_response(early?);
         }
         Deadline::after(limits.idle_max)
             .limit(wire.send(chunk))
@@ -63,10 +63,10 @@ pub(super) async fn send(
         .limit(decoder.next(wire))
         .await
         .map_err(timed_out)??;
-    answered(answer)
+    into_response(answer)
 }
 
-fn answered(answer: SnapshotAnswer) -> io::Result<SnapshotResponse<TypeConfig>> {
+fn into_response(answer: SnapshotAnswer) -> io::Result<SnapshotResponse<TypeConfig>> {
     match answer {
         SnapshotAnswer::Installed(response) => Ok(response),
         SnapshotAnswer::Failed(why) => Err(io::Error::other(format!("the receiver says: {why}"))),

@@ -81,6 +81,7 @@ impl<'a> Heartbeats<'a> {
         let idle_max = self.local.limits.idle_max;
         while let Some(frame) = Deadline::after(idle_max).limit(wire.next()).await? {
             let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else {
+                // A ping only keeps the connection open.
                 continue;
             };
 
@@ -132,6 +133,7 @@ impl<'a> Heartbeats<'a> {
 
         let mut answer = self.append(sign);
         match Deadline::after(within).limit(&mut answer).await {
+            // A conflict is the expected answer here, and shows that the vote was accepted.
             Ok(answered) => stream_result(answered, Ok(None)),
             // openraft's loop waits for the disk, so the vote in memory decides.
             Err(_) if self.log.vote() == Some(vote) => Ok(Ok(None)),

@@ -132,6 +132,7 @@ impl Server {
             Err(refusal) => return self.refuse(&mut wire, refusal).await,
         };
 
+        // This comes before the checks, which refuse the peer if this node is an old copy.
         if let Some(other) = &hello.membership {
             self.detector.meet(other).await;
         }
@@ -156,6 +157,7 @@ impl Server {
             .limit(welcome)
             .await??;
 
+        // Until here the peer was unknown, and could send only small frames.
         frame::allow_large(&mut wire, &self.local.limits);
         match hello.purpose {
             Purpose::Append => self.serve_appends(wire).await,
@@ -193,10 +195,12 @@ impl Server {
                 ours: local.cluster.clone(),
             });
         }
+        // Discovery looks for whichever node is at this address.
         if hello.purpose == Purpose::Discovery {
             return Ok(version);
         }
 
+        // A nonce of 0 means that the peer expects no particular data directory.
         if hello.to_nonce != 0 && hello.to_nonce != local.nonce {
             self.discovery.note_sought(hello.from);
         }
@@ -206,6 +210,7 @@ impl Server {
                 here: local.id,
             });
         }
+        // With these purposes the peer only learns which directory this node has.
         if matches!(hello.purpose, Purpose::Founding | Purpose::Join) {
             return Ok(version);
         }
@@ -276,6 +281,8 @@ impl Server {
 
     async fn serve_appends(&self, wire: FramedStream) -> io::Result<()> {
         let (mut sink, stream) = wire.split();
+        // openraft answers in the order of the requests, so a queue pairs each answer with the
+        // number of its request.
         let (to_numbers, mut numbers) = mpsc::unbounded_channel();
         let requests = requests(
             stream,
@@ -288,7 +295,7 @@ impl Server {
         while let Some(answer) = answers.next().await {
             let answer = answer.map_err(io::Error::other)?;
             let number = numbers.recv().await.ok_or(io::ErrorKind::UnexpectedEof)?;
-            let last = answer.is_err();
+            let is_refusal = answer.is_err();
             let answer = AppendAnswer {
                 number,
                 short: self.local.disk_pressure.own_shortage(),
@@ -299,7 +306,7 @@ impl Server {
             Deadline::after(self.local.limits.idle_max)
                 .limit(sent)
                 .await??;
-            if last {
+            if is_refusal {
                 break;
             }
         }
@@ -343,11 +350,7 @@ impl Server {
     }
 
     async fn serve_reads(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
-        while let Some(Request {
-            number,
-            body: ReadMessage,
-        }) = self.next_request(&mut wire).await?
-        {
+        while let Some(request) = self.next_request::<ReadMessage>(&mut wire).await? {
             if self.progress.was_removed(from) {
                 return Ok(());
             }
@@ -358,7 +361,7 @@ impl Server {
                 Err(RoundError::NoQuorum) => ReadAnswer::NoQuorum,
                 Err(RoundError::Stopped) => return Ok(()),
             };
-            self.answer::<ReadMessage>(&mut wire, number, answer)
+            self.answer::<ReadMessage>(&mut wire, request.number, answer)
                 .await?;
         }
         Ok(())
@@ -374,16 +377,10 @@ impl Server {
     }
 
     async fn serve_join(&self, mut wire: FramedStream) -> io::Result<()> {
-        while let Some(Request {
-            number,
-            body: JoinMessage,
-        }) = self.next_request(&mut wire).await?
-        {
-            let answer = self
-                .bootstrap
-                .introduce(&self.raft, self.progress.history().cluster_id)
-                .await?;
-            self.answer::<JoinMessage>(&mut wire, number, answer)
+        while let Some(request) = self.next_request::<JoinMessage>(&mut wire).await? {
+            let cluster_id = self.progress.history().cluster_id;
+            let answer = self.bootstrap.introduce(&self.raft, cluster_id).await?;
+            self.answer::<JoinMessage>(&mut wire, request.number, answer)
                 .await?;
         }
         Ok(())
@@ -402,10 +399,8 @@ impl Server {
     }
 
     async fn serve_snapshots(&self, mut wire: FramedStream) -> io::Result<()> {
-        while let Some(frame) = Deadline::after(self.local.limits.idle_max)
-            .limit(wire.next())
-            .await?
-        {
+        let idle_max = self.local.limits.idle_max;
+        while let Some(frame) = Deadline::after(idle_max).limit(wire.next()).await? {
             let head: SnapshotHead = self.local.decoder.decode(frame)?;
             let answer = self.take_snapshot(&mut wire, head).await;
             let failed = answer.is_err();
@@ -419,10 +414,11 @@ impl Server {
                 }
             };
 
-            Deadline::after(self.local.limits.idle_max)
+            Deadline::after(idle_max)
                 .limit(wire.send(frame::encode(&answer)?))
                 .await??;
             if failed {
+                // Chunks of the failed snapshot may still arrive, and would be read as a head.
                 break;
             }
         }
@@ -472,10 +468,8 @@ impl Server {
         &self,
         wire: &mut FramedStream,
     ) -> io::Result<Option<Request<C>>> {
-        match Deadline::after(self.local.limits.idle_max)
-            .limit(wire.next())
-            .await?
-        {
+        let idle_max = self.local.limits.idle_max;
+        match Deadline::after(idle_max).limit(wire.next()).await? {
             None => Ok(None),
             Some(frame) => self.local.decoder.decode(frame).map(Some),
         }
@@ -521,6 +515,7 @@ fn requests(
                     .ok()??;
                 let AppendMessage::Append(number, request) = local.decoder.decode(frame).ok()?
                 else {
+                    // A ping only keeps the connection open.
                     continue;
                 };
 

@@ -102,7 +102,11 @@ impl Listener {
                 Err(error) if is_about_one_connection(&error) => {}
                 Err(error) => {
                     if self.shortage.is_due() {
-                        tracing::warn!(listener = %self.address, %error, "connections can't be accepted; retrying");
+                        tracing::warn!(
+                            listener = %self.address,
+                            %error,
+                            "connections can't be accepted; retrying"
+                        );
                     }
                     tokio::time::sleep(SHORTAGE_PAUSE).await;
                 }

@@ -352,10 +352,14 @@ impl Client {
         deadline: Deadline,
         within: Duration,
     ) -> Result<axum::http::Response<Incoming>, ClientError> {
-        let plain = credentials::open_url(self.secrets.as_deref(), url).ok_or_else(|| ClientError::Url {
-            url: credentials::without_secrets(url),
-            why: "its password is encrypted with a cluster secret that --cluster-secret-file of the directory nodes lacks",
-        })?;
+        let Some(plain) = credentials::open_url(self.secrets.as_deref(), url) else {
+            return Err(ClientError::Url {
+                url: credentials::without_secrets(url),
+                why: "its password is encrypted with a cluster secret that --cluster-secret-file \
+                      of the directory nodes lacks",
+            });
+        };
+
         let (uri, mut credentials) = credentials::take(parse(&plain)?);
         credentials::sign(&mut credentials, &body);
         let address = address_of(&uri);

@@ -149,7 +149,10 @@ fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), HeadersE
 /// # Errors
 /// If a header is invalid, the headers are too large, or the credentials of the URL are masked.
 pub fn with_headers(url: &str, headers: &BTreeMap<String, String>) -> Result<String, HeadersError> {
-    let Some((scheme, _)) = url.split_once("://").filter(|_| !headers.is_empty()) else {
+    if headers.is_empty() {
+        return Ok(url.to_owned());
+    }
+    let Some((scheme, _)) = url.split_once("://") else {
         return Ok(url.to_owned());
     };
     let credentials = split(url).map(|parts| parts.credentials);
@@ -255,14 +258,15 @@ pub fn without_password(url: &str) -> String {
 
     // A password that contains a slash makes the URL invalid, but the error must not show the
     // password either.
-    let port = authority
-        .rsplit_once(':')
-        .filter(|_| !authority.ends_with(']'))
-        .map_or("", |(_, port)| port);
+    let port = match authority.rsplit_once(':') {
+        // The colons in the brackets of an IPv6 address begin no port.
+        Some((_, port)) if !authority.ends_with(']') => port,
+        _ => "",
+    };
     let has_odd_port = !port.chars().all(|c| c.is_ascii_digit());
-    match rest.rsplit_once('@').filter(|_| has_odd_port) {
-        Some((_, host)) => format!("{scheme}://{MASK}@{host}"),
-        None => url.to_owned(),
+    match rest.rsplit_once('@') {
+        Some((_, host)) if has_odd_port => format!("{scheme}://{MASK}@{host}"),
+        _ => url.to_owned(),
     }
 }
 

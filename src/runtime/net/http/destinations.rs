@@ -330,7 +330,11 @@ impl Destinations {
         match refusal {
             Some(forbidden) if allowed.is_empty() => {
                 if self.refusals.is_due() {
-                    tracing::warn!(address, reason = %forbidden, "a webhook or deliver_url leads where no request may go");
+                    tracing::warn!(
+                        address,
+                        reason = %forbidden,
+                        "a webhook or deliver_url leads where no request may go"
+                    );
                 }
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, forbidden))
             }

@@ -136,6 +136,7 @@ impl ServeLimits {
             activity
                 .exceeded(self.header_timeout, DRAINING_IDLE_TIMEOUT)
                 .await;
+            // The drain may have been called off meanwhile.
             if *is_draining.borrow() {
                 return;
             }
@@ -146,7 +147,12 @@ impl ServeLimits {
     /// Counts a refusal or a close caused by the limit with this name.
     fn count_exceeded(&self, limit: &'static str) {
         let process = Arc::clone(&self.process);
-        metrics::counter!("switchboard_limits_exceeded_total", "process" => process, "limit" => limit).increment(1);
+        metrics::counter!(
+            "switchboard_limits_exceeded_total",
+            "process" => process,
+            "limit" => limit
+        )
+        .increment(1);
     }
 }
 
@@ -221,7 +227,15 @@ pub async fn serve(
                 let socket = Socket::new(stream, limits.write_stall, Arc::clone(&activity), permit);
                 let to = Some(listener.address());
                 // Each poll locks the token, so a connection has one of its own.
-                let served = connection(socket, activity, from, to, router.clone(), Arc::clone(&limits), stop.child_token());
+                let served = connection(
+                    socket,
+                    activity,
+                    from,
+                    to,
+                    router.clone(),
+                    Arc::clone(&limits),
+                    stop.child_token(),
+                );
                 connections.spawn(async move {
                     served.await;
                     drop(address_permit);
@@ -230,6 +244,7 @@ pub async fn serve(
         }
     }
 
+    // New connections are refused from here on, instead of waiting in the backlog.
     drop(listener);
     let ended = Deadline::after(limits.drain).limit(async {
         while let Some(ended) = connections.join_next().await {
@@ -342,6 +357,7 @@ async fn connection(
         )
     });
 
+    // `activity` times the head, so hyper needs no timer of its own.
     let mut served = http1::Builder::new()
         .header_read_timeout(None::<Duration>)
         .max_buf_size(buffer_bytes_max)
@@ -354,7 +370,9 @@ async fn connection(
         biased;
         ended = &mut served => ended,
         taken = taken() => {
-            let Some(socket) = served.into_parts().map(|parts| parts.io.into_inner()) else { return };
+            let Some(socket) = served.into_parts().map(|parts| parts.io.into_inner()) else {
+                return;
+            };
             return taken.complete(socket).await;
         }
         late = activity.exceeded(limits.header_timeout, limits.idle_timeout) => {
@@ -483,6 +501,7 @@ fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<
         return Some(refusal(StatusCode::URI_TOO_LONG, "too_large", &message));
     }
 
+    // Each header has four more bytes on the wire: a colon, a space, CR and LF.
     let header_bytes: usize = request
         .headers()
         .iter()

@@ -121,6 +121,7 @@ impl CompactTls {
                     None
                 }
                 Ok(ConnectionState::EncodeTlsData(mut data)) => {
+                    // The first attempt has no space, and only learns the size of the record.
                     append(&mut self.outgoing, 0, |free| match data.encode(free) {
                         Ok(written) => Ok(written),
                         Err(EncodeError::InsufficientSize(size)) => Err(size.required_size),
@@ -131,6 +132,7 @@ impl CompactTls {
                     None
                 }
                 Ok(ConnectionState::TransmitTlsData(data)) => {
+                    // The bytes are in `outgoing`, from where `poll_send` sends them.
                     data.done();
                     None
                 }
@@ -194,6 +196,7 @@ impl CompactTls {
         };
 
         if sent == self.outgoing.len() {
+            // Unlike `clear`, this frees the memory.
             self.outgoing = Vec::new();
         } else {
             self.outgoing.drain(..sent);
@@ -238,11 +241,8 @@ impl CompactTls {
         }
 
         // Nothing has arrived since, so the state is the same.
-        match self
-            .connection
-            .process_tls_records(&mut self.incoming)
-            .state
-        {
+        let status = self.connection.process_tls_records(&mut self.incoming);
+        match status.state {
             Ok(ConnectionState::WriteTraffic(mut traffic)) => {
                 send(&mut traffic, &mut self.outgoing)
             }
