@@ -328,11 +328,14 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), CommandError> {
     let mut tables = Vec::new();
     for role in given {
         let name = role[0].to_string_lossy().into_owned();
+        if !ROLES.contains(&&*name) {
+            return Err(no_role(&name).into());
+        }
         let verb = command
             .find_subcommand(&name)
-            .filter(|_| ROLES.contains(&&*name))
             .ok_or_else(|| no_role(&name))?;
 
+        // The output format may also stand among the flags of the role.
         let lenient = command.clone().mut_subcommand(&name, |verb| {
             ConfigFormatArgs::augment_args(verb.mut_args(|arg| arg.required(false)))
         });
@@ -348,6 +351,7 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), CommandError> {
             form = *of_role.get_one("output").expect("it has a default");
         }
 
+        // In TOML, the settings of all verbs have to stand above the first table.
         if tables.is_empty() {
             let mut of_all = print::settings(&command, &matches, of_file(""), of_environment(""));
             // A configuration file can't name another one.

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
+use rustix::process::geteuid;
+
 /// User and group of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Owner {
@@ -48,6 +50,7 @@ impl OwnerChange {
     /// the nearest folder above it.
     pub(crate) fn plan(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        // A path that does not exist yet has no canonical form.
         let path = path.canonicalize().unwrap_or(path);
         let top = path
             .ancestors()
@@ -55,21 +58,25 @@ impl OwnerChange {
             .last()
             .unwrap_or(&path);
 
-        let owner = Owner::of(top).or_else(|| Owner::of(top.parent()?));
+        let owner = if geteuid().is_root() {
+            Owner::of(top).or_else(|| Owner::of(top.parent()?))
+        } else {
+            None
+        };
         Self {
             top: top.to_owned(),
-            owner: owner.filter(|_| rustix::process::geteuid().is_root()),
+            owner,
         }
     }
 
     /// Prefers the owner of another path, unless that is root.
-    pub(crate) fn like(self, model: &Path) -> Self {
-        Self {
-            owner: Owner::of(model)
-                .filter(|_| rustix::process::geteuid().is_root())
-                .or(self.owner),
-            ..self
+    pub(crate) fn prefer_owner_of(mut self, path: &Path) -> Self {
+        if geteuid().is_root()
+            && let Some(owner) = Owner::of(path)
+        {
+            self.owner = Some(owner);
         }
+        self
     }
 
     /// Changes the owner of all that was written.

@@ -113,7 +113,9 @@ impl Signals {
                 meaning = hangup => match meaning {
                     Hangup::Ends => return,
                     Hangup::Reloads => {
-                        tracing::info!("SIGHUP: secrets and certificates are read again, other settings at a restart");
+                        tracing::info!(
+                            "SIGHUP: secrets and certificates are read again, other settings at a restart"
+                        );
                         reload.notify_one();
                     }
                     Hangup::Nothing => {}

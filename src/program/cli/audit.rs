@@ -3,8 +3,8 @@
 use clap::Args;
 use switchboard_wire::http::{AuditEntry, AuditList, InApp};
 
-use super::completion::NameKind;
 use super::http::{ApiClient, query};
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError};
 
@@ -50,7 +50,7 @@ pub(super) async fn run(args: &AuditArgs) -> Result<(), CommandError> {
         .await?;
     api.output.body(&answer.body)?;
 
-    let list: AuditList<InApp<AuditEntry>> = print::body("audit", &answer)?;
+    let list: AuditList<InApp<AuditEntry>> = answer.parse("audit")?;
     if !api.output.is_text() {
         return Ok(());
     }

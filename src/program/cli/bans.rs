@@ -99,7 +99,8 @@ pub(super) async fn run(args: &BansArgs) -> Result<(), CommandError> {
     }
 }
 
-async fn list(ListBansArgs { limit, cursor, api }: &ListBansArgs) -> Result<(), CommandError> {
+async fn list(args: &ListBansArgs) -> Result<(), CommandError> {
+    let ListBansArgs { limit, cursor, api } = args;
     let query = query(&[
         ("limit", Some(&limit.to_string())),
         ("cursor", cursor.as_deref()),
@@ -109,7 +110,7 @@ async fn list(ListBansArgs { limit, cursor, api }: &ListBansArgs) -> Result<(), 
         .await?;
     api.output.body(&answer.body)?;
 
-    let list: BanList = print::body("bans list", &answer)?;
+    let list: BanList = answer.parse("bans list")?;
     if !api.output.is_text() {
         return Ok(());
     }
@@ -148,7 +149,7 @@ async fn add(user: &str, ban: BanBody, api: &ApiOptions) -> Result<(), CommandEr
         ban,
         disconnected,
         pending,
-    } = print::body("bans add", &answer)?;
+    } = answer.parse("bans add")?;
     if api.output.is_text() {
         let until = ban.until.map_or_else(
             || String::from("for ever"),

@@ -224,7 +224,9 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     tasks.spawn(report(bridge.health().clone(), metrics));
 
     tokio::select! {
-        done = bridge.run(broker, shutdown.stop.clone()) => done.map_err(|error| refused(error.to_string())),
+        done = bridge.run(broker, shutdown.stop.clone()) => {
+            done.map_err(|error| refused(error.to_string()))
+        }
         () = shutdown.kill.cancelled() => Ok(()),
     }
 }

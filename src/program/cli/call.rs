@@ -7,7 +7,8 @@ use clap::{Args, Subcommand};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, CallBody, CallResponse, ErrorBody, ErrorCode, HandlerError};
 
-use super::http::{ANSWER_TIMEOUT, Answer, ApiClient, encoded};
+use super::answer::Answer;
+use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::message_flags::{self, named};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, print};
@@ -97,6 +98,7 @@ pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
     let what = format!("call to {name}");
     let path = format!("/v1/{kind}/{}/call", encoded(name));
     let body = serde_json::to_vec(&body).expect("a call has a JSON form");
+    // --timeout limits the wait of the API, and is part of `within` already.
     let client = ApiClient::new(&request.api)?
         .with_timeout(None)
         .with_exit_after_loss(Exit::Timeout);
@@ -112,7 +114,7 @@ pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
         error,
         connection,
         ..
-    } = print::body(&what, &answer)?;
+    } = answer.parse(&what)?;
     if let Some(HandlerError {
         code,
         message,

@@ -251,8 +251,13 @@ fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
 
     if !output.is_text() {
         let facts = json!({
-            "subject": subject, "issuer": issuer, "process": process, "hosts": hosts, "uris": uris,
-            "not_before": from, "not_after": until
+            "subject": subject,
+            "issuer": issuer,
+            "process": process,
+            "hosts": hosts,
+            "uris": uris,
+            "not_before": from,
+            "not_after": until,
         });
         return output.value(&facts);
     }

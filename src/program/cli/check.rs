@@ -141,7 +141,7 @@ struct NodeFindings {
 
 async fn live_check(options: &ApiOptions) -> Result<(), CommandError> {
     let client = ApiClient::new(options)?;
-    let cluster: Cluster = print::body("check", &client.get("/v1/cluster").await?)?;
+    let cluster: Cluster = client.get("/v1/cluster").await?.parse("check")?;
     let check = LiveCheck {
         client,
         members: cluster.members,

@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use switchboard_wire::http::{ConnectionBody, ConnectionList};
 
-use super::completion::NameKind;
 use super::http::{ApiClient, query};
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, OutputOptions};
 
@@ -83,7 +83,7 @@ pub(super) async fn run(args: &ConnectionsArgs) -> Result<(), CommandError> {
         .await?;
     api.output.body(&answer.body)?;
 
-    let list: ConnectionList = print::body("connections list", &answer)?;
+    let list: ConnectionList = answer.parse("connections list")?;
     if api.output.is_text() {
         show(&list.connections, None, api.output)?;
         if let Some(cursor) = list.next_cursor {

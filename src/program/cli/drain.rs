@@ -8,8 +8,8 @@ use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{DrainAnswer, DrainBody, Gateways};
 use tokio::time::{Instant, sleep};
 
-use super::completion::NameKind;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
+use super::name_kind::NameKind;
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, print};
 
@@ -62,7 +62,7 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
         .await?;
     args.api.output.body(&answer.body)?;
 
-    let drain: DrainAnswer = print::body("gateways drain", &answer)?;
+    let drain: DrainAnswer = answer.parse("gateways drain")?;
     let name = &drain.gateway;
     let left = if args.no_wait || !drain.live {
         None
@@ -112,7 +112,7 @@ async fn wait(
         let list = client
             .get(&path)
             .await
-            .and_then(|answer| print::body::<Gateways>("gateways drain", &answer));
+            .and_then(|answer| answer.parse::<Gateways>("gateways drain"));
         if let Ok(list) = &list {
             // A gateway without a session has no clients.
             let mut gateways = list.gateways.iter();

@@ -2,11 +2,6 @@
 
 use std::process::ExitCode;
 
-use switchboard_wire::http::{ErrorBody, ErrorCode};
-
-use super::http::Answer;
-use super::print;
-
 /// Exit codes of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -46,66 +41,6 @@ impl CommandError {
         Self {
             exit,
             message: message.into(),
-        }
-    }
-
-    /// Creates the error for a refusal by the API. `what` names the attempted action.
-    pub(super) fn of_answer(what: &str, answer: &Answer) -> Self {
-        let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
-            return Self::of_foreign_answer(what, answer, &format!("answered {}", answer.status));
-        };
-
-        let exit = match error.code {
-            ErrorCode::BadRequest => Exit::Usage,
-            ErrorCode::NotFound | ErrorCode::Offline => Exit::NotFound,
-            ErrorCode::Unavailable => Exit::NoQuorum,
-            _ => Exit::Failed,
-        };
-
-        let advice = match error.code {
-            ErrorCode::Unavailable
-                if more
-                    .get("cause")
-                    .is_some_and(|cause| cause == "message_store") =>
-            {
-                "; try again when the message store runs and has room"
-            }
-            ErrorCode::Unavailable => {
-                "; see `switchboard status`, or try again when a majority of the nodes runs"
-            }
-            ErrorCode::Unauthorized => {
-                "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME"
-            }
-            ErrorCode::Forbidden => {
-                "; give another key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME"
-            }
-            ErrorCode::Compacted => "; omit --from to start at the current revision",
-            _ if error.temporary => "; try again",
-            _ => "",
-        };
-
-        // A temporary problem concerns one process, so the message names its address.
-        let at = if error.temporary {
-            format!("{} says: ", answer.api())
-        } else {
-            String::new()
-        };
-        Self::new(exit, format!("{what}: {at}{}{advice}", error.message))
-    }
-
-    /// Creates the error for an answer that is not from Switchboard.
-    pub(super) fn of_foreign_answer(what: &str, answer: &Answer, why: &str) -> Self {
-        let api = answer.api();
-        let message = format!(
-            "{what}: {api} {why}: this is no API of Switchboard; give the address of --listen-api with --api"
-        );
-        Self::new(Exit::Failed, message)
-    }
-
-    /// Writes the message to stderr.
-    pub fn report(&self) {
-        if !self.message.is_empty() {
-            print::note(&format!("switchboard: {}", self.message));
         }
     }
 }

@@ -61,7 +61,7 @@ pub(super) async fn run(args: &ForceNewClusterArgs) -> Result<(), CommandError> 
         return Err(CommandError::new(Exit::Usage, message));
     }
 
-    let owner = OwnerChange::plan(&args.into).like(&args.data_dir);
+    let owner = OwnerChange::plan(&args.into).prefer_owner_of(&args.data_dir);
     let (found, new_cluster) =
         offline::force_new(&args.data_dir, &args.into, args.revisions.above())
             .await

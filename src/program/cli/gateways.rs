@@ -3,9 +3,9 @@
 use clap::{Args, Subcommand};
 use switchboard_wire::http::GatewayList;
 
-use super::completion::NameKind;
 use super::drain::{self, DrainArgs};
 use super::http::ApiClient;
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError};
 
@@ -67,7 +67,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let GatewayList {
         list,
         drained_absent,
-    } = print::body("gateways list", &answer)?;
+    } = answer.parse("gateways list")?;
     if !api.output.is_text() {
         return Ok(());
     }

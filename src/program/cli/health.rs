@@ -145,8 +145,9 @@ impl Check {
     async fn ask(&self, api: &str) -> Result<Response, HealthError> {
         let (scheme, address) = api.split_once("://").unwrap_or(("http", api));
         let is_listener = match &*scheme.to_ascii_lowercase() {
-            _ if api == address => true,
-            "http" => split_address(address).is_ok(),
+            // An address without a scheme is a value of --listen-api.
+            "http" => api == address || split_address(address).is_ok(),
+            // The certificate of a listener is not verified, so only a local address counts.
             "https" => is_local(address).await,
             _ => false,
         };
@@ -164,10 +165,8 @@ impl Check {
 
     /// Asks at the first of these addresses that accepts a connection, with TLS if the listener
     /// demands it. A certificate usually names a public host, not the address of its listener.
-    async fn ask_listener(
-        &self,
-        LocalAddresses { first, second }: &LocalAddresses,
-    ) -> Result<Response, ClientError> {
+    async fn ask_listener(&self, addresses: &LocalAddresses) -> Result<Response, ClientError> {
+        let LocalAddresses { first, second } = addresses;
         let url = |address: &str| format!("http://{address}");
         let (address, plain) = match (self.get(Client::new(), &url(first)).await, second) {
             (Err(ClientError::Connect { .. }), Some(second)) => {

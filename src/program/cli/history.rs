@@ -46,7 +46,7 @@ pub(super) async fn run(args: &HistoryArgs) -> Result<(), CommandError> {
     let HistoryBody {
         events,
         oldest_revision,
-    } = print::body(&what, &answer)?;
+    } = answer.parse(&what)?;
     if events.is_empty() {
         let message = format!(
             "nothing has happened to {} since revision {oldest_revision}, and what was before is not retained",

@@ -1,9 +1,9 @@
 //! Client of the HTTP API, which calls the first reachable API.
 
-use std::ops::{ControlFlow, Deref};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, WARNING};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -14,10 +14,11 @@ pub(super) use switchboard_client::apis::{encoded, query};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::{
-    Client, ClientError, Response, ResponseStream, without_password, without_secrets,
+    Client, ClientError, Response, ResponseStream, without_password,
 };
 use switchboard_wire::http::{APP_HEADER, Member};
 
+use super::answer::Answer;
 use super::options::Endpoint;
 use super::{ApiOptions, CommandError, Exit};
 
@@ -46,49 +47,6 @@ fn with_scheme(api: &str, scheme: &str) -> String {
         api.to_owned()
     } else {
         format!("{scheme}://{api}")
-    }
-}
-
-/// Answer, and the API that sent it.
-pub(super) struct Answer {
-    api: String,
-    url: String,
-    response: Response,
-}
-
-impl Answer {
-    /// Takes an answer, and shows its warnings.
-    pub(super) fn new(api: &str, response: Response) -> Self {
-        let warnings = response.headers.get_all(WARNING).iter();
-        for warning in warnings.filter_map(|warning| warning.to_str().ok()) {
-            // The header has its text in quotes, after a code and an agent.
-            let text = warning.split('"').nth(1).unwrap_or(warning);
-            super::print::note(&format!("switchboard: warning: {text}"));
-        }
-
-        Self {
-            api: without_secrets(api),
-            url: api.to_owned(),
-            response,
-        }
-    }
-
-    /// Address of the API for error messages.
-    pub(super) fn api(&self) -> &str {
-        &self.api
-    }
-
-    /// Address of the API for further requests. It may contain a password.
-    pub(super) fn url(&self) -> &str {
-        &self.url
-    }
-}
-
-impl Deref for Answer {
-    type Target = Response;
-
-    fn deref(&self) -> &Response {
-        &self.response
     }
 }
 
@@ -331,13 +289,13 @@ impl ApiClient {
             })
         };
 
-        match self
+        let outcome = self
             .apis
             .try_each(0, |_, api, left| {
                 attempt(api, within(left)).map(until_success)
             })
-            .await
-        {
+            .await;
+        match outcome {
             (Some(answer), _) => Ok(answer),
             (None, errors) => Err(self.no_answer_error(&errors).await),
         }
@@ -423,6 +381,7 @@ impl ApiClient {
         for api in self.apis().iter().filter(|api| **api != node_url) {
             match self.get_at(api, &path, within).await {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => return Ok(answer),
+                // This API has not relayed the request, so its answer says nothing about the node.
                 Ok(_) => break,
                 Err(_) => {}
             }

@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 
-use super::completion::NameKind;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, Exit, times};
 
@@ -104,7 +104,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/keys").await?;
     api.output.body(&answer.body)?;
 
-    let list: KeyList<InApp<KeyDetails>> = print::body("keys list", &answer)?;
+    let list: KeyList<InApp<KeyDetails>> = answer.parse("keys list")?;
     if !api.output.is_text() {
         return Ok(());
     }
@@ -178,7 +178,7 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         .await?;
     api.output.body(&answer.body)?;
 
-    let KeyCreated { key, details, .. } = print::body("keys create", &answer)?;
+    let KeyCreated { key, details, .. } = answer.parse("keys create")?;
     if api.output.is_text() {
         // The key stands alone on stdout, so that a script can write it to a file.
         print::line(key.as_bytes())?;

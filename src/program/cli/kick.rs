@@ -86,7 +86,7 @@ async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<()
         disconnected,
         pending,
         revision,
-    } = print::body("kick", &answer)?;
+    } = answer.parse("kick")?;
     if disconnected == 0 {
         let with = if args.device.is_empty() {
             ""

@@ -40,7 +40,7 @@ pub(super) async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
         user,
         issued_before,
         ..
-    } = print::body("logout", &answer)?;
+    } = answer.parse("logout")?;
     if args.api.output.is_text() {
         let line = format!(
             "{user} is logged out everywhere; tokens issued since {issued_before} are valid"

@@ -13,8 +13,9 @@ use switchboard_wire::http::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::completion::NameKind;
-use super::http::{Answer, ApiClient, COPY_WITHIN};
+use super::answer::Answer;
+use super::http::{ApiClient, COPY_WITHIN};
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, Exit, OutputOptions, store_state};
 
@@ -202,27 +203,29 @@ async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
         store_state::warn_if_full(&client, answer.url()).await;
     }
 
-    let sentence = |MemberRemoved {
-                        member,
-                        messages_kept,
-                    }| {
-        let removed = format!("node {id} is removed for ever; stop its process, if it still runs");
-        match (member.message.as_deref().map(print::visible), messages_kept) {
-            (Some(moved), Some(true)) => {
-                format!("{moved}\n{removed}, and delete its data directory")
-            }
-            (Some(loss), _) => {
-                format!("{removed}, and keep its data directory for now\n{loss}")
-            }
-            (None, _) if has_store => {
-                format!(
-                    "{removed}, and keep its data directory for now\nits stored messages may not have gone along"
-                )
-            }
-            (None, _) => format!("{removed}, and delete its data directory"),
-        }
-    };
+    let sentence = |removal: MemberRemoved| removal_sentence(id, has_store, &removal);
     print_answer(api, "members remove", &answer, sentence)
+}
+
+/// Result of a removal. The data directory has to stay if it may have the only copy of messages.
+fn removal_sentence(id: u64, has_store: bool, removal: &MemberRemoved) -> String {
+    let removed = format!("node {id} is removed for ever; stop its process, if it still runs");
+    let message = removal.member.message.as_deref().map(print::visible);
+
+    match (message, removal.messages_kept) {
+        (Some(moved), Some(true)) => {
+            format!("{moved}\n{removed}, and delete its data directory")
+        }
+        (Some(loss), _) => {
+            format!("{removed}, and keep its data directory for now\n{loss}")
+        }
+        (None, _) if has_store => {
+            format!(
+                "{removed}, and keep its data directory for now\nits stored messages may not have gone along"
+            )
+        }
+        (None, _) => format!("{removed}, and delete its data directory"),
+    }
 }
 
 /// Id of the member with this id, host name or peer address.
@@ -232,7 +235,10 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
         return Ok(id);
     }
 
-    let cluster: Cluster = print::body("members", &ApiClient::new(api)?.get("/v1/cluster").await?)?;
+    let cluster: Cluster = ApiClient::new(api)?
+        .get("/v1/cluster")
+        .await?
+        .parse("members")?;
     let listed = |members: &[&Member]| {
         members
             .iter()
@@ -266,7 +272,7 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let client = ApiClient::new(api)?;
     let answer = client.get("/v1/cluster").await?;
-    let cluster: Cluster = match print::body("members list", &answer) {
+    let cluster: Cluster = match answer.parse("members list") {
         Ok(cluster) => cluster,
         Err(error) => {
             api.output.body(&answer.body)?;
@@ -359,7 +365,7 @@ fn print_answer<T: serde::de::DeserializeOwned>(
     sentence: impl FnOnce(T) -> String,
 ) -> Result<(), CommandError> {
     api.output.body(&answer.body)?;
-    let body = print::body(what, answer)?;
+    let body = answer.parse(what)?;
     if api.output.is_text() {
         print::line(sentence(body).as_bytes())?;
     }
@@ -415,7 +421,7 @@ struct ListedMember {
 /// the leader finds out when it gets the request.
 async fn member_already(wanted: &AddMemberBody, api: &ApiOptions) -> Option<ListedMember> {
     let answer = ApiClient::new(api).ok()?.get("/v1/cluster").await.ok()?;
-    let cluster: Cluster = print::body("members add", &answer).ok()?;
+    let cluster: Cluster = answer.parse("members add").ok()?;
 
     let member = cluster
         .members
@@ -473,13 +479,14 @@ async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
         let cluster = client
             .get("/v1/cluster")
             .await
-            .and_then(|answer| print::body::<Cluster>("members add", &answer));
+            .and_then(|answer| answer.parse::<Cluster>("members add"));
         let member = cluster
             .ok()
             .and_then(|cluster| cluster.members.into_iter().find(|member| member.id == id));
-        let lag = member
-            .as_ref()
-            .and_then(|member| member.lag.filter(|_| member.state != "unknown"));
+        let lag = match &member {
+            Some(member) if member.state != "unknown" => member.lag,
+            _ => None,
+        };
         if let Some(lag) = lag
             && lag < least_lag
         {

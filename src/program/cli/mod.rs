@@ -5,6 +5,7 @@
 //! ([`OutputOptions`]). An error goes to stderr as one sentence with the remedy, and into the exit
 //! code ([`Exit`]). [`switchboard_node::offline`] reads and writes the files.
 
+mod answer;
 mod apps;
 mod audit;
 mod backup_file;
@@ -25,6 +26,7 @@ mod health;
 mod history;
 mod http;
 mod init;
+mod key_text;
 mod keys;
 mod kick;
 mod logout;
@@ -32,6 +34,7 @@ mod man;
 mod members;
 mod message_flags;
 mod messages;
+mod name_kind;
 mod options;
 mod output;
 mod paths;
@@ -71,13 +74,14 @@ pub use gateways::{GatewaysArgs, GatewaysVerb};
 pub use health::{HealthArgs, run as check_health};
 pub use history::HistoryArgs;
 pub use init::InitArgs;
+pub use key_text::KeyText;
 pub use keys::{CreateArgs, KeysArgs, KeysVerb};
 pub use kick::KickArgs;
 pub use logout::LogoutArgs;
 pub use man::{ManArgs, run as print_manual};
 pub use members::{MembersArgs, MembersVerb};
 pub use messages::MessagesArgs;
-pub use options::{ApiOptions, KeyText};
+pub use options::ApiOptions;
 pub use output::{Output, OutputOptions};
 pub use print::{line as print_line, note};
 pub use profiles::{ProfilesArgs, ProfilesVerb, SaveArgs};

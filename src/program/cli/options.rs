@@ -3,21 +3,17 @@
 //! A flag overrides the environment, then follow the profile, the configuration file, and the
 //! default.
 
-use std::convert::Infallible;
 use std::ffi::OsStr;
-use std::fmt;
-use std::path::{Path, PathBuf};
-use std::str::FromStr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use serde::{Deserialize, Serialize};
 use switchboard_directory::limits::is_app_key;
 use switchboard_runtime::net::http::Authorities;
-use switchboard_runtime::secret_file::read_secret;
 
-use super::completion::NameKind;
+use super::key_text::KeyText;
+use super::name_kind::NameKind;
 use super::profiles::Profile;
 use super::{CommandError, Exit, OutputOptions, times};
 
@@ -94,46 +90,6 @@ pub(super) fn app_id(text: &str) -> Result<String, &'static str> {
         Ok(text.to_owned())
     } else {
         Err("the id of an app has letters, digits, `_`, `-` and `.`")
-    }
-}
-
-/// Text of a key.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct KeyText(String);
-
-impl fmt::Debug for KeyText {
-    /// Omits the text.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeyText")
-    }
-}
-
-impl FromStr for KeyText {
-    type Err = Infallible;
-
-    fn from_str(text: &str) -> Result<Self, Infallible> {
-        Ok(Self(text.trim().to_owned()))
-    }
-}
-
-impl KeyText {
-    /// Reads a key from a file with one line.
-    pub(super) fn read(file: &Path) -> Result<Self, CommandError> {
-        let refused = |why: String| CommandError::new(Exit::Usage, format!("--key-file: {why}"));
-        let text = read_secret(file).map_err(|error| refused(error.to_string()))?;
-        match text.trim() {
-            "" => Err(refused(format!(
-                "{} is empty; it has to contain a key",
-                file.display()
-            ))),
-            key => Ok(Self(key.to_owned())),
-        }
-    }
-
-    /// Text for a header.
-    pub(super) fn reveal(&self) -> &str {
-        &self.0
     }
 }
 
@@ -287,12 +243,12 @@ impl ApiOptions {
             .flags
             .key
             .as_ref()
-            .filter(|key| self.key == source && !key.0.is_empty());
-        let file = self
-            .flags
-            .key_file
-            .as_deref()
-            .filter(|_| self.key_file == source);
+            .filter(|key| self.key == source && !key.reveal().is_empty());
+        let file = if self.key_file == source {
+            self.flags.key_file.as_deref()
+        } else {
+            None
+        };
 
         match (text, file) {
             (Some(_), Some(_)) if source == Source::Flag => Err(CommandError::new(
@@ -302,7 +258,7 @@ impl ApiOptions {
             (Some(key), _) => Ok(Some(key.clone())),
             (None, Some(file)) => {
                 let key = KeyText::read(file)?;
-                let is_signing_key = source == Source::Default && key.0.starts_with(PEM);
+                let is_signing_key = source == Source::Default && key.reveal().starts_with(PEM);
                 Ok(if is_signing_key { None } else { Some(key) })
             }
             (None, None) => Ok(None),
@@ -330,7 +286,7 @@ mod tests {
     }
 
     fn key(text: &str) -> Option<KeyText> {
-        Some(KeyText(text.to_owned()))
+        Some(text.parse().unwrap())
     }
 
     #[test]

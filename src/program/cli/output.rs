@@ -84,7 +84,7 @@ impl OutputOptions {
         cells.load_style(NOTHING);
 
         if !self.no_headers {
-            let wide = wide.iter().filter(|_| is_wide);
+            let wide = if is_wide { wide } else { &[] };
             cells.set_header(columns.iter().chain(wide).map(|name| name.to_uppercase()));
         }
 

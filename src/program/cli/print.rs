@@ -5,9 +5,7 @@ use std::io::{self, Write};
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
-use serde::de::DeserializeOwned;
 
-use super::http::Answer;
 use super::{CommandError, Exit};
 
 /// Placeholder for a missing value.
@@ -47,19 +45,13 @@ pub(super) fn progress(text: &str) {
     let _ = write!(to, "\r{text}        ").and_then(|()| to.flush());
 }
 
-/// Parses the body of a successful answer. `what` names the attempted action.
-pub(super) fn body<T: DeserializeOwned>(what: &str, answer: &Answer) -> Result<T, CommandError> {
-    if !answer.status.is_success() {
-        return Err(CommandError::of_answer(what, answer));
+impl CommandError {
+    /// Writes the message to stderr.
+    pub fn report(&self) {
+        if !self.message.is_empty() {
+            note(&format!("switchboard: {}", self.message));
+        }
     }
-
-    serde_json::from_slice(&answer.body).map_err(|error| {
-        CommandError::of_foreign_answer(
-            what,
-            answer,
-            &format!("gave an answer that can't be read ({error})"),
-        )
-    })
 }
 
 /// Text with visible control characters, so that a name can't move the cursor of a terminal, break

@@ -10,8 +10,8 @@ use serde_json::json;
 use switchboard_runtime::net::http::without_secrets;
 use switchboard_runtime::net::{TextFileError, read_text};
 
-use super::completion::NameKind;
-use super::options::KeyText;
+use super::key_text::KeyText;
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
 
@@ -316,7 +316,11 @@ fn profile(args: &SaveArgs) -> Result<Profile, CommandError> {
     let key_file = key_file.as_ref().map(absolute).transpose()?;
     let ca_file = ca_file.as_ref().map(absolute).transpose()?;
     // The configuration file can have a key, too.
-    let key = key.clone().filter(|_| key_file.is_none());
+    let key = if key_file.is_some() {
+        None
+    } else {
+        key.clone()
+    };
 
     Ok(Profile {
         api: api.clone(),
@@ -337,9 +341,20 @@ pub(super) fn names() -> Vec<String> {
 fn list(file: &ProfileFile, output: OutputOptions) -> Result<(), CommandError> {
     if !output.is_text() {
         let profiles = file.profiles.iter().map(|(name, profile)| {
-            let Profile { api, key, key_file, ca_file } = profile;
+            let Profile {
+                api,
+                key,
+                key_file,
+                ca_file,
+            } = profile;
             let api: Vec<String> = api.iter().map(|api| without_secrets(api)).collect();
-            json!({ "name": name, "api": api, "has_key": key.is_some(), "key_file": key_file, "ca_file": ca_file })
+            json!({
+                "name": name,
+                "api": api,
+                "has_key": key.is_some(),
+                "key_file": key_file,
+                "ca_file": ca_file,
+            })
         });
         return output
             .value(&json!({ "current": file.current, "profiles": profiles.collect::<Vec<_>>() }));

@@ -225,19 +225,14 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
     })?;
     let key = key.map(|key| (HeaderName::from_static("idempotency-key"), key));
 
-    let answer = ApiClient::new(&message.api)?
-        .with_timeout(None)
-        .post(
-            &path,
-            body.into(),
-            key,
-            message.ack_limit() + ANSWER_TIMEOUT,
-        )
-        .await?;
+    // --timeout limits the wait of the API, so the request itself needs longer.
+    let within = message.ack_limit() + ANSWER_TIMEOUT;
+    let client = ApiClient::new(&message.api)?.with_timeout(None);
+    let answer = client.post(&path, body.into(), key, within).await?;
     message.api.output.body(&answer.body)?;
 
-    let pushed: PushAnswer = print::body(&what, &answer)?;
-    let extra: ExtraFields = print::body(&what, &answer)?;
+    let pushed: PushAnswer = answer.parse(&what)?;
+    let extra: ExtraFields = answer.parse(&what)?;
     if message.api.output.is_text() {
         show(&pushed, &extra, message.api.output)?;
     }
@@ -340,12 +335,9 @@ fn show(
 
 fn show_reply_errors(extra: &ExtraFields) -> Result<(), CommandError> {
     let mut unlisted = extra.reply_errors;
-    for ExtraResultFields {
-        connection,
-        reply_error,
-    } in &extra.results
-    {
-        let why = match reply_error {
+    for result in &extra.results {
+        let connection = &result.connection;
+        let why = match &result.reply_error {
             None => continue,
             Some(ReplyError::ListenerFailed) => "its listener failed",
             Some(ReplyError::TooLarge) => "its reply is too large",

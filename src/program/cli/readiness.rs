@@ -9,7 +9,8 @@ use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_wire::http::{ErrorBody, Gateways};
 use tokio::time::sleep;
 
-use super::http::{Answer, ApiClient, explain};
+use super::answer::Answer;
+use super::http::{ApiClient, explain};
 use super::{ApiOptions, CommandError, Exit};
 
 /// Time limit for an answer. A process without a quorum answers after 2 s.

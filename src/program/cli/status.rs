@@ -10,7 +10,8 @@ use switchboard_api::nodes::X_NODE;
 use switchboard_runtime::net::http::ClientError;
 use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, Member, MessageStoreReport, Stats};
 
-use super::http::{Answer, ApiClient, explain};
+use super::answer::Answer;
+use super::http::{ApiClient, explain};
 use super::print::{self, or_none};
 use super::readiness::{self, Readiness};
 use super::{ApiOptions, CommandError, Exit, OutputOptions, members, store_state};
@@ -152,7 +153,13 @@ async fn first_report(
         "no directory node answers ({}); start the cluster, or name one that runs with --api",
         failures.join("; ")
     );
-    output.value(&json!({ "error": { "code": ErrorCode::Unavailable, "message": message, "temporary": true } }))?;
+    output.value(&json!({
+        "error": {
+            "code": ErrorCode::Unavailable,
+            "message": message,
+            "temporary": true,
+        },
+    }))?;
     Err(CommandError::new(Exit::NoQuorum, message))
 }
 
@@ -168,7 +175,7 @@ async fn fetch_report(
         return Err(CommandError::new(Exit::NoQuorum, why));
     }
 
-    let cluster: Cluster = print::body("status", &answer)?;
+    let cluster: Cluster = answer.parse("status")?;
     // Between two leaders there is none, even if a majority confirmed the process before.
     let is_confirmed = is_confirmed && cluster.leader.is_some();
     Ok(GroupReport {
@@ -213,7 +220,7 @@ async fn show(
     // Cached counts are useful even without a quorum.
     let path = "/v1/stats?all_apps=true&consistency=cached";
     if let Ok(answer) = client.get_at(&found.api, path, ANSWER_TIMEOUT).await
-        && let Ok(stats) = print::body::<Stats>("status", &Answer::new(&found.api, answer))
+        && let Ok(stats) = Answer::new(&found.api, answer).parse::<Stats>("status")
     {
         let counts = format!(
             "{} connections   {} users   {} gateways   revision {}",

@@ -46,11 +46,9 @@ pub(super) async fn ask(client: &ApiClient, api: &str) -> MessageStoreReport {
 
 /// Warns if the store is full after a move: its new node may have a lower limit, or less disk.
 pub(super) async fn warn_if_full(client: &ApiClient, api: &str) {
-    if let MessageStoreReport {
-        state: Some(StoreState::Full),
-        message: Some(why),
-        ..
-    } = ask(client, api).await
+    let report = ask(client, api).await;
+    if matches!(report.state, Some(StoreState::Full))
+        && let Some(why) = report.message
     {
         print::note(&format!(
             "switchboard: warning: the store is full on its new node: {}",

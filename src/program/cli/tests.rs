@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::http::ApiClient;
 use super::profiles::Profile;
-use super::{ApiOptions, ClientVerb, CommandError, Exit, print};
+use super::{ApiOptions, ClientVerb, CommandError, Exit};
 use switchboard_test_support::patience;
 
 #[derive(Debug, Parser)]
@@ -418,7 +418,7 @@ async fn every_reason_for_no_answer_reads_differently_and_names_the_address() {
         let options = ApiOptions::of(api);
         let verb = async {
             let answer = ApiClient::new(&options)?.get("/v1/gateways").await?;
-            print::body::<Gateways>("gateways list", &answer)
+            answer.parse::<Gateways>("gateways list")
         };
         timeout(patience(), verb)
             .await

@@ -285,7 +285,11 @@ async fn verify(args: &VerifyArgs) -> Result<(), CommandError> {
         let shown = match &verified {
             Ok(grant) => described(grant),
             Err(refused) => {
-                json!({ "valid": false, "reason": refused.reason(), "message": refused.to_string() })
+                json!({
+                    "valid": false,
+                    "reason": refused.reason(),
+                    "message": refused.to_string(),
+                })
             }
         };
         args.output.value(&shown)?;

@@ -4,7 +4,7 @@ use clap::Args;
 use switchboard_wire::http::TopicList;
 
 use super::http::{ApiClient, query};
-use super::{ApiOptions, CommandError, print};
+use super::{ApiOptions, CommandError};
 
 /// Arguments of `topics`.
 #[derive(Debug, Clone, Args)]
@@ -31,7 +31,7 @@ pub(super) async fn run(args: &TopicsArgs) -> Result<(), CommandError> {
         .await?;
     args.api.output.body(&answer.body)?;
 
-    let list: TopicList = print::body("topics", &answer)?;
+    let list: TopicList = answer.parse("topics")?;
     if !args.api.output.is_text() {
         return Ok(());
     }

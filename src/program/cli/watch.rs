@@ -10,7 +10,8 @@ use switchboard_runtime::random;
 use switchboard_wire::http::Stats;
 use tokio::time::sleep;
 
-use super::http::{Answer, ApiClient, explain, query};
+use super::answer::Answer;
+use super::http::{ApiClient, explain, query};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, Output, OutputOptions, print};
 

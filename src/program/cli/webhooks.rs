@@ -8,8 +8,8 @@ use serde::Deserialize;
 use switchboard_runtime::secret_file::read_secret;
 use switchboard_wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
 
-use super::completion::NameKind;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit};
@@ -104,7 +104,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/webhooks").await?;
     api.output.body(&answer.body)?;
 
-    let list: WebhookList = print::body("webhooks list", &answer)?;
+    let list: WebhookList = answer.parse("webhooks list")?;
     if !api.output.is_text() {
         return Ok(());
     }
@@ -178,7 +178,7 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
         .await?;
     api.output.body(&answer.body)?;
 
-    let added: WebhookAnswer = print::body("webhooks add", &answer)?;
+    let added: WebhookAnswer = answer.parse("webhooks add")?;
     if api.output.is_text() {
         print::line(
             format!(
@@ -238,7 +238,7 @@ async fn dead(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
         .await?;
     api.output.body(&answer.body)?;
 
-    let list: DeadLetters = print::body("webhooks dead", &answer)?;
+    let list: DeadLetters = answer.parse("webhooks dead")?;
     if !api.output.is_text() {
         return Ok(());
     }

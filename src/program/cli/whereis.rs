@@ -4,7 +4,7 @@ use clap::Args;
 use switchboard_wire::http::UserBody;
 
 use super::http::{ApiClient, encoded};
-use super::{ApiOptions, CommandError, Exit, connections, print};
+use super::{ApiOptions, CommandError, Exit, connections};
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -29,7 +29,7 @@ pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
         .await?;
     args.api.output.body(&answer.body)?;
 
-    let user: UserBody = print::body(&format!("whereis {}", args.user), &answer)?;
+    let user: UserBody = answer.parse(&format!("whereis {}", args.user))?;
     if !user.online {
         let as_of = user.revision.map_or_else(String::new, |revision| {
             format!(" as of revision {revision}")

@@ -161,10 +161,11 @@ fn is_empty(value: &RawValue) -> bool {
 /// Number, `true`, `false` or `null`. YAML 1.1 needs a point in a number with an exponent, and a
 /// sign in the exponent.
 fn number(json: &str) -> String {
-    let Some((mantissa, exponent)) = json
-        .split_once(['e', 'E'])
-        .filter(|_| json.ends_with(|c: char| c.is_ascii_digit()))
-    else {
+    // `true` and `false` have an `e`, too.
+    if !json.ends_with(|c: char| c.is_ascii_digit()) {
+        return json.to_owned();
+    }
+    let Some((mantissa, exponent)) = json.split_once(['e', 'E']) else {
         return json.to_owned();
     };
 

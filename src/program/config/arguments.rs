@@ -54,6 +54,7 @@ pub fn clean_arguments(
                 }
                 Some(value) => value,
                 None => {
+                    // The parser reports the missing value.
                     clean.push(argument);
                     break;
                 }

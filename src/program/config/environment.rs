@@ -100,13 +100,16 @@ fn apply(command: Command, environment: Environment, variables: &mut Vec<Variabl
             Some(value) if is_set && given.as_ref() == Some(&value) && may_show(&name, &value) => {
                 arg
             }
+            // As a default, the value replaces that of the file, and a flag still overrides it.
             Some(value) if is_set => arg
                 .env(Resettable::Reset)
                 .default_value(value)
                 .required(false),
+            // An empty variable counts as unset.
             Some(_) => arg.env(Resettable::Reset),
         };
 
+        // `--help` shows defaults, and these may come from the file or the environment.
         let is_shown = arg
             .get_default_values()
             .iter()

@@ -1,8 +1,6 @@
 //! Values of all settings with their sources, for `config print`.
 
-use std::fmt::Write;
-
-use clap::parser::ValueSource;
+use clap::parser::{RawValues, ValueSource};
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Map, json};
 use switchboard_runtime::net::http::without_secrets;
@@ -44,48 +42,53 @@ pub fn settings(
     of_file: &[String],
     variables: &[Variable],
 ) -> Vec<Setting> {
-    let flags = verb
-        .get_arguments()
-        .filter_map(|arg| Some((arg, arg.get_long()?)));
-    let setting = |(arg, flag): (&Arg, &str)| {
+    let mut settings = Vec::new();
+    for arg in verb.get_arguments() {
+        let Some(flag) = arg.get_long() else {
+            continue;
+        };
         let id = arg.get_id().as_str();
-        let value = matches
-            .get_raw(id)
-            .map(|texts| value(arg, texts.map(|text| text.to_string_lossy().into_owned())));
 
-        let is_own = |variable: &Variable| variable.is_set && variable.flag == flag;
-        let from = match matches.value_source(id) {
-            Some(ValueSource::CommandLine) => "flag",
-            _ if variables.iter().any(is_own) => "environment",
-            _ if of_file.iter().any(|set| set == flag) => "file",
-            _ => "default",
+        // clap takes values from the file, and cleaned ones from the environment, for defaults.
+        let sets_flag = |variable: &Variable| variable.is_set && variable.flag == flag;
+        let from = if matches.value_source(id) == Some(ValueSource::CommandLine) {
+            "flag"
+        } else if variables.iter().any(sets_flag) {
+            "environment"
+        } else if of_file.iter().any(|set| set == flag) {
+            "file"
+        } else {
+            "default"
         };
 
+        let value = matches.get_raw(id).map(|raw| toml_value(arg, raw));
+        // `hide_env_values` is what marks a flag as a secret.
         let is_secret = value.is_some() && arg.is_hide_env_values_set();
-        Setting {
+        settings.push(Setting {
             name: flag.replace('-', "_"),
-            value: value.filter(|_| !is_secret),
+            value: if is_secret { None } else { value },
             from,
             is_secret,
-        }
-    };
-
-    flags.map(setting).collect()
+        });
+    }
+    settings
 }
 
 /// Value as it would stand in a file.
-fn value(arg: &Arg, mut texts: impl Iterator<Item = String>) -> Value {
+fn toml_value(arg: &Arg, raw: RawValues<'_>) -> Value {
+    let mut texts = raw.map(|text| text.to_string_lossy().into_owned());
     if arg.get_value_delimiter().is_some() {
-        return Value::Array(
-            texts
-                .map(|text| Value::String(without_secrets(&text)))
-                .collect(),
-        );
+        let items = texts.map(|text| Value::String(without_secrets(&text)));
+        return Value::Array(items.collect());
     }
 
     let text = texts.next().unwrap_or_default();
+    if is_switch(arg) {
+        return Value::Boolean(switch(&text).unwrap_or_default());
+    }
+
     match text.parse::<i64>() {
-        _ if is_switch(arg) => Value::Boolean(switch(&text).unwrap_or_default()),
+        // A text such as `007` would read back differently as a number.
         Ok(number) if number.to_string() == text => Value::Integer(number),
         _ => Value::String(without_secrets(&text)),
     }
@@ -95,30 +98,28 @@ fn value(arg: &Arg, mut texts: impl Iterator<Item = String>) -> Value {
 /// hidden values are comments, too.
 pub fn toml_text(tables: &[SettingTable]) -> String {
     let mut text = String::new();
-    for SettingTable { role, settings } in tables {
-        if !role.is_empty() && !settings.is_empty() {
-            let _ = write!(text, "\n[{role}]\n");
+    for table in tables {
+        if !table.role.is_empty() && !table.settings.is_empty() {
+            text.push_str(&format!("\n[{}]\n", table.role));
         }
-
-        for Setting {
-            name,
-            value,
-            from,
-            is_secret,
-        } in settings
-        {
-            let _ = match value {
-                Some(value) => writeln!(
-                    text,
-                    "{:FROM_COLUMN$} # {from}",
-                    format!("{name} = {value}")
-                ),
-                None if *is_secret => writeln!(text, "# {name} is a secret and not shown ({from})"),
-                None => writeln!(text, "# {name} is not set"),
-            };
+        for setting in &table.settings {
+            text.push_str(&toml_line(setting));
+            text.push('\n');
         }
     }
     text
+}
+
+fn toml_line(setting: &Setting) -> String {
+    let Setting { name, from, .. } = setting;
+    match &setting.value {
+        Some(value) => {
+            let assignment = format!("{name} = {value}");
+            format!("{assignment:FROM_COLUMN$} # {from}")
+        }
+        None if setting.is_secret => format!("# {name} is a secret and not shown ({from})"),
+        None => format!("# {name} is not set"),
+    }
 }
 
 /// The same settings as a JSON object of tables, with `value`, `from` and `secret` for each

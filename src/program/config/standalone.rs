@@ -62,7 +62,9 @@ impl Args for StandaloneArgs {
     fn augment_args(command: Command) -> Command {
         let gateway = command_of::<GatewayArgs>();
         let node = command_of::<DirectoryArgs>();
-        let is_new = |arg: &&Arg| {
+
+        // clap refuses duplicates, so a flag of both roles gets the gateway's definition.
+        let is_node_only = |arg: &&Arg| {
             gateway
                 .get_arguments()
                 .all(|known| known.get_id() != arg.get_id())
@@ -70,9 +72,10 @@ impl Args for StandaloneArgs {
 
         let mut flags: Vec<&Arg> = gateway
             .get_arguments()
-            .chain(node.get_arguments().filter(is_new))
+            .chain(node.get_arguments().filter(is_node_only))
             .collect();
         flags.retain(|arg| !OMITTED.contains(&arg.get_id().as_str()));
+        // The required flag comes first in the help. The others keep their order.
         flags.sort_by_key(|arg| arg.get_id() != "data_dir");
 
         command
@@ -103,6 +106,7 @@ fn command_of<A: Args>() -> Command {
 
 /// Flag of a role, with the default and the help that it has here.
 fn adapted(arg: Arg) -> Arg {
+    // Each role numbers its own flags, which would interleave the two lists in the help.
     let arg = arg.display_order(Resettable::Reset);
     let help = |arg: Arg, text: &'static str| arg.help(text).long_help(Resettable::Reset);
 
@@ -249,14 +253,17 @@ impl StandaloneArgs {
         let missing = self.missing_secrets()?;
         let mut roles = self.roles(self.placeholder_peer())?;
 
+        // A check creates no files, so it does without the secrets that a start would create.
         let Roles { node, gateway } = &mut roles;
         if missing.contains(&CLUSTER_SECRET) {
             node.security.cluster_secret_file.clear();
             gateway.security.cluster_secret_file.clear();
+            // Without a secret, the gateway would refuse an API that other machines can reach.
             gateway.insecure = true;
         }
         if missing.contains(&TOKEN_SECRET) {
             gateway.tokens.client_token_hmac_secret_file.clear();
+            // Any key will do: without one, the other settings of tokens would be refused.
             gateway.tokens.client_token_hmac_secret_key = random_text().parse().ok();
         }
 
@@ -276,6 +283,7 @@ impl StandaloneArgs {
             let Roles { node, gateway } = &mut roles;
             let file = dir.join(name);
             match name {
+                // The operator may have deleted this file after the first start.
                 FIRST_KEY => node.first_key_file = file.exists().then_some(file),
                 TOKEN_SECRET => gateway.tokens.client_token_hmac_secret_file.push(file),
                 _ => {
@@ -331,6 +339,7 @@ impl StandaloneArgs {
     fn role<A: Args + FromArgMatches>(&self, flags: &[&str]) -> Result<A, ConfigError> {
         let command = command_of::<A>().no_binary_name(true).mut_args(|arg| {
             let values = self.values_of(&arg);
+            // The values include the environment already. A variable would override them here.
             let arg = arg.env(Resettable::Reset);
             if values.is_empty() {
                 arg
@@ -363,22 +372,25 @@ impl StandaloneArgs {
 }
 
 /// Secrets in the data directory: those that no setting replaces.
-fn own_secrets(Roles { node, gateway }: &Roles) -> Vec<&'static str> {
-    let admits_otherwise = gateway.tokens.has_keys()
+fn own_secrets(roles: &Roles) -> Vec<&'static str> {
+    let Roles { node, gateway } = roles;
+    let has_client_access = gateway.tokens.has_keys()
         || gateway.upstream.connect_url.is_some()
         || gateway.pusher_only
         || gateway.anonymous_clients;
 
-    let secrets = [
-        (CLUSTER_SECRET, node.security.cluster_secret_file.is_empty()),
-        (FIRST_KEY, node.first_key_file.is_none()),
-        (TOKEN_SECRET, !admits_otherwise),
-    ];
-    secrets
-        .into_iter()
-        .filter(|(_, is_own)| *is_own)
-        .map(|(name, _)| name)
-        .collect()
+    let mut names = Vec::new();
+    if node.security.cluster_secret_file.is_empty() {
+        names.push(CLUSTER_SECRET);
+    }
+    if node.first_key_file.is_none() {
+        names.push(FIRST_KEY);
+    }
+    // Clients need tokens, unless the operator has chosen how they are admitted.
+    if !has_client_access {
+        names.push(TOKEN_SECRET);
+    }
+    names
 }
 
 #[cfg(test)]

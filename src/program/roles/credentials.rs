@@ -226,7 +226,11 @@ impl Credentials {
             for facts in &ending {
                 let certificate = facts.name();
                 let until = clock::rfc3339(facts.until_s * 1000);
-                tracing::warn!(%certificate, %until, "a certificate ends soon, or has ended; replace its file");
+                tracing::warn!(
+                    %certificate,
+                    %until,
+                    "a certificate ends soon, or has ended; replace its file"
+                );
             }
         }
         !ending.is_empty()

@@ -222,6 +222,7 @@ async fn wait(
     };
     let gateways = async {
         let ended = supervise(gateways, shutdown, &shutdown.stop).await;
+        // The nodes run until the shutdown, also if there is no gateway to wait for.
         shutdown.stop.cancelled().await;
         of_nodes.stop.cancel();
         ended

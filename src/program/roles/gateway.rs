@@ -49,9 +49,19 @@ pub(super) async fn serve(
     let gateway = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone())
         .await
         .map_err(failed)?;
-    tracing::info!(gateway = %id, clients = %gateway.clients, api = %gateway.api, peer = %gateway.peer, credentials, "this gateway listens");
+    tracing::info!(
+        gateway = %id,
+        clients = %gateway.clients,
+        api = %gateway.api,
+        peer = %gateway.peer,
+        credentials,
+        "this gateway listens"
+    );
     if !credentials {
-        tracing::info!(gateway = %id, "clients are not authenticated; --client-token-… or --connect-url would do that");
+        tracing::info!(
+            gateway = %id,
+            "clients are not authenticated; --client-token-… or --connect-url would do that"
+        );
     }
 
     let mut line = ReadyLine {

@@ -40,6 +40,8 @@ type IsPrepared = Box<dyn Fn() -> bool + Send + Sync>;
 pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     create_secrets(&args)?;
 
+    // The listeners of the node come first, because both roles need the peer port in their
+    // settings.
     let any = SocketAddr::new(args.inner_ip(), 0).to_string();
     let api = Listener::bind(&any).await.map_err(failed)?;
     let peer = Listener::bind(&any).await.map_err(failed)?;
@@ -53,10 +55,12 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     let mut tasks = housekeeping(&shutdown);
     telemetry::show_all_roles();
 
+    // The node stops after the gateway, which needs it to unregister its clients.
     let node_shutdown = Shutdown {
         kill: shutdown.kill.clone(),
         ..Shutdown::default()
     };
+    // A request for a reload wakes one waiter, so each role gets a signal of its own.
     let gateway_shutdown = Shutdown {
         reload: Arc::default(),
         ..shutdown.clone()
@@ -70,6 +74,7 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     let start = async |settings, stop| start_node(settings, api, peer, stop, started).await;
     let node = async {
         let ended = super::directory::serve(of_node, start, &node_shutdown, |_, _| {}).await;
+        // The gateway can't go on without its only node.
         shutdown.kill.cancel();
         ended
     };

@@ -11,8 +11,8 @@ use switchboard_runtime::clock;
 use switchboard_wire::http::{AppBody, AppDetails, AppId, AppList, RotateBody};
 
 use self::flags::{AppFlags, SecretFlags};
-use super::completion::NameKind;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
+use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError, times};
 
@@ -133,7 +133,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/apps").await?;
     api.output.body(&answer.body)?;
 
-    let list: AppList = print::body("apps list", &answer)?;
+    let list: AppList = answer.parse("apps list")?;
     if api.output.is_text() {
         table(list.apps, api)
     } else {
@@ -193,7 +193,7 @@ async fn change(
         .await?;
     api.output.body(&answer.body)?;
 
-    let app: AppDetails = print::body(what, &answer)?;
+    let app: AppDetails = answer.parse(what)?;
     if !api.output.is_text() {
         return Ok(());
     }

@@ -10,8 +10,8 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::super::CommandError;
 use super::super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
-use super::super::{CommandError, print};
 
 /// Pushes that wait for an answer at the same time. With more, the test would measure its own
 /// queue.
@@ -126,7 +126,7 @@ async fn push(
         .post(path, Bytes::from(body.to_string()), None, ANSWER_TIMEOUT)
         .await?;
 
-    let pushed: PushAnswer = print::body("bench", &answer)?;
+    let pushed: PushAnswer = answer.parse("bench")?;
     if pushed.delivered == 0 {
         return Err(CommandError::new(
             super::Exit::Failed,

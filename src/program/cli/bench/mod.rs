@@ -152,7 +152,9 @@ pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
 
     let done = tokio::select! {
         done = test => done,
-        () = shutdown.kill.cancelled() => return Err(CommandError::new(Exit::Failed, "bench: ended at once")),
+        () = shutdown.kill.cancelled() => {
+            return Err(CommandError::new(Exit::Failed, "bench: ended at once"));
+        }
     };
     let latencies = clients.close().await;
 
@@ -165,7 +167,7 @@ pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
         shutdown.stop.is_cancelled(),
     );
     report.show(args.api.output)?;
-    report.verdict()
+    report.check_complete()
 }
 
 /// URLs for clients: the given ones, or those that the gateways announce.
@@ -173,7 +175,7 @@ async fn urls(args: &BenchArgs, client: &ApiClient) -> Result<Vec<WebSocketUrl>,
     let usage = |why: String| CommandError::new(Exit::Usage, format!("bench: {why}"));
     let mut given = args.urls.clone();
     if given.is_empty() {
-        let list: Gateways = print::body("bench", &client.get("/v1/gateways").await?)?;
+        let list: Gateways = client.get("/v1/gateways").await?.parse("bench")?;
         let open = list
             .gateways
             .into_iter()

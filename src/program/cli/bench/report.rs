@@ -54,6 +54,7 @@ impl Figures {
                 .get(place - 1)
                 .map(|time| (time.as_secs_f64() * 1e6).round() / 1e3)
         };
+        // The lower bound avoids a division by zero.
         let per_second = times.len() as f64 / within.as_secs_f64().max(f64::EPSILON);
 
         Self {
@@ -116,25 +117,23 @@ impl Report {
     }
 
     /// Error if the test is not complete.
-    pub(super) fn verdict(&self) -> Result<(), CommandError> {
+    pub(super) fn check_complete(&self) -> Result<(), CommandError> {
         let failed = |why: String| Err(CommandError::new(Exit::Failed, format!("bench: {why}")));
         if self.is_interrupted {
             return failed(String::from("interrupted; all clients are disconnected"));
         }
-        if self.received as u64 >= self.sent {
+
+        let sent = self.sent;
+        let lost = sent.saturating_sub(self.received as u64);
+        if lost == 0 {
             return Ok(());
         }
 
-        let why = self
-            .error
-            .as_deref()
-            .map(|error| format!("; the first error: {error}"))
-            .unwrap_or_default();
-        failed(format!(
-            "{} of {} messages did not arrive{why}",
-            self.sent - self.received as u64,
-            self.sent
-        ))
+        let summary = format!("{lost} of {sent} messages did not arrive");
+        match &self.error {
+            Some(error) => failed(format!("{summary}; the first error: {error}")),
+            None => failed(summary),
+        }
     }
 }
 

@@ -8,13 +8,13 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use clap::builder::ArgExt;
 use clap::{Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
 use switchboard_runtime::net::http::Authorities;
 use switchboard_wire::http::{AppList, Cluster, Gateways, KeyList, WebhookList};
 
 use super::http::ApiClient;
+use super::name_kind::NameKind;
 use super::{ApiOptions, CommandError, Exit, print, profiles};
 
 /// Environment variable by which a script asks for completions. Its value is the shell.
@@ -56,19 +56,6 @@ pub enum Shell {
     /// fish 3.1 or newer
     Fish,
 }
-
-/// Kind of the names that an argument takes. A mark on the argument, for completion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NameKind {
-    App,
-    Gateway,
-    Node,
-    Key,
-    Profile,
-    Webhook,
-}
-
-impl ArgExt for NameKind {}
 
 /// Function that returns the known names of a kind.
 type KnownNames = Arc<dyn Fn(NameKind) -> Vec<String> + Send + Sync>;
@@ -230,23 +217,23 @@ async fn read_names(kind: NameKind, command: &Command, words: &[OsString]) -> Op
 
     let names: Vec<String> = match kind {
         NameKind::App => {
-            let list: AppList = print::body(path, &answer).ok()?;
+            let list: AppList = answer.parse(path).ok()?;
             list.apps.into_iter().map(|app| app.id).collect()
         }
         NameKind::Gateway => {
-            let Gateways { gateways, .. } = print::body(path, &answer).ok()?;
+            let Gateways { gateways, .. } = answer.parse(path).ok()?;
             gateways.into_iter().map(|gateway| gateway.id).collect()
         }
         NameKind::Node => {
-            let Cluster { members, .. } = print::body(path, &answer).ok()?;
+            let Cluster { members, .. } = answer.parse(path).ok()?;
             members.iter().map(|member| member.id.to_string()).collect()
         }
         NameKind::Key => {
-            let list: KeyList = print::body(path, &answer).ok()?;
+            let list: KeyList = answer.parse(path).ok()?;
             list.keys.into_iter().map(|key| key.name).collect()
         }
         NameKind::Webhook => {
-            let list: WebhookList = print::body(path, &answer).ok()?;
+            let list: WebhookList = answer.parse(path).ok()?;
             list.webhooks.into_iter().map(|hook| hook.id).collect()
         }
         NameKind::Profile => return None,

@@ -323,7 +323,8 @@ fn new_secret(
     from: Option<&Path>,
     earlier: &[EarlierFile],
 ) -> Result<String, PlanError> {
-    let mut used_by = from.filter(|_| name == CLUSTER_SECRET);
+    // The state of a standalone installation depends on its cluster secret.
+    let mut used_by = if name == CLUSTER_SECRET { from } else { None };
     for file in earlier {
         if names_secret(&read_text(&file.path)?, name) {
             used_by = used_by.or(Some(&file.path));

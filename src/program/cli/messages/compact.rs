@@ -17,7 +17,7 @@ pub(super) async fn run(api: &ApiOptions) -> Result<(), CommandError> {
     let MessageStoreCompacted {
         file_bytes_before,
         file_bytes,
-    } = print::body("messages compact", &answer)?;
+    } = answer.parse("messages compact")?;
     let before = ByteSize(file_bytes_before);
     let after = ByteSize(file_bytes);
     let sentence = format!(

@@ -37,7 +37,7 @@ pub(super) async fn run(
         streams,
         apps,
         complete,
-    } = print::body("messages streams", &answer)?;
+    } = answer.parse("messages streams")?;
     if !complete {
         print::note(
             "switchboard: warning: the time was too short to look at all streams; select one app with --app",

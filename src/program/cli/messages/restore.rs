@@ -142,7 +142,7 @@ async fn send(client: &ApiClient, request: Vec<u8>) -> Result<MessagesRestored, 
         Some(binary),
         RESTORED_WITHIN,
     );
-    print::body("messages restore", &answer.await?)
+    answer.await?.parse("messages restore")
 }
 
 /// Adds to an error what was done before it.

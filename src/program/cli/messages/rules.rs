@@ -135,7 +135,7 @@ pub(super) async fn run(args: &RulesArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/message-rules").await?;
     api.output.body(&answer.body)?;
-    let list: MessageRuleList = print::body("messages rules list", &answer)?;
+    let list: MessageRuleList = answer.parse("messages rules list")?;
     show(list.rules, api)
 }
 
@@ -200,7 +200,7 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         )
         .await?;
     api.output.body(&answer.body)?;
-    show(vec![print::body("messages rules set", &answer)?], &api)
+    show(vec![answer.parse("messages rules set")?], &api)
 }
 
 async fn remove(name: &str, api: &ApiOptions) -> Result<(), CommandError> {

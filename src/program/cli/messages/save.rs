@@ -9,8 +9,9 @@ use switchboard_node::offline::{self, MessageRescue};
 use switchboard_push::storage::backup::{BackupReader, BackupTotals};
 use switchboard_runtime::net::http::without_secrets;
 
+use crate::cli::answer::Answer;
 use crate::cli::backup_file::Destination;
-use crate::cli::http::{Answer, ApiClient};
+use crate::cli::http::ApiClient;
 use crate::cli::snapshot::failed;
 use crate::cli::{ApiOptions, CommandError, Exit, paths, print};
 

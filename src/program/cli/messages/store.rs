@@ -6,8 +6,8 @@ use switchboard_wire::http::{
     MessageStoreBody, MessageStoreDetails, MessageStoreMoved, MessageStoreReport, StoreEngine,
 };
 
-use crate::cli::completion::NameKind;
 use crate::cli::http::{ApiClient, COPY_WITHIN};
+use crate::cli::name_kind::NameKind;
 use crate::cli::{ApiOptions, CommandError, Exit, print, store_state};
 
 const PATH: &str = "/v1/message-store";
@@ -34,7 +34,7 @@ pub(super) async fn run(StoreArgs { node, api }: &StoreArgs) -> Result<(), Comma
 /// Shows the store. The exit code says whether its place is known, whatever its state.
 async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> {
     let answer = client.get(PATH).await?;
-    let report = print::body::<MessageStoreReport>("messages store", &answer);
+    let report = answer.parse::<MessageStoreReport>("messages store");
 
     match report.map(store_state::with_state) {
         Ok(report) if api.output.is_text() => {
@@ -76,7 +76,7 @@ async fn move_to(node: u64, client: &ApiClient, api: &ApiOptions) -> Result<(), 
         .await?;
     api.output.body(&answer.body)?;
 
-    let MessageStoreMoved { node, message, .. } = print::body("messages store", &answer)?;
+    let MessageStoreMoved { node, message, .. } = answer.parse("messages store")?;
     if api.output.is_text() {
         print::sentence(&format!("messages are stored on directory node {node}"))?;
         if let Some(loss) = &message {

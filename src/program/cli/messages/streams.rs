@@ -85,7 +85,7 @@ pub(super) async fn list(args: &ListMessagesArgs) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get(&(stream.path() + &query)).await?;
     api.output.body(&answer.body)?;
 
-    let page: MessagePage = print::body("messages list", &answer)?;
+    let page: MessagePage = answer.parse("messages list")?;
     if !api.output.is_text() {
         Ok(())
     } else if args.last == Some(0) {
@@ -143,7 +143,7 @@ pub(super) async fn delete(
     let answer = ApiClient::new(api)?.delete(&path).await?;
     api.output.body(&answer.body)?;
 
-    let MessagesDeleted { deleted } = print::body("messages delete", &answer)?;
+    let MessagesDeleted { deleted } = answer.parse("messages delete")?;
     let noun = if deleted == 1 { "message" } else { "messages" };
     if api.output.is_text() {
         print::sentence(&format!("deleted {deleted} {noun} of {name}"))

@@ -9,8 +9,9 @@ use switchboard_node::offline;
 use switchboard_runtime::net::http::{ResponseStream, without_secrets};
 use switchboard_wire::http::{Cluster, MessageStoreDetails, StoreEngine};
 
+use crate::cli::answer::Answer;
 use crate::cli::backup_file::{Destination, is_stdio};
-use crate::cli::http::{Answer, ApiClient, explain};
+use crate::cli::http::{ApiClient, explain};
 use crate::cli::{ApiOptions, CommandError, Exit, print};
 
 /// Time limit for a node to take the snapshot before it sends the backup.
@@ -80,8 +81,7 @@ async fn note_messages(client: &ApiClient) {
         .get("/v1/message-store?consistency=cached")
         .await
         .ok();
-    let store =
-        answer.and_then(|answer| print::body::<MessageStoreDetails>("snapshot save", &answer).ok());
+    let store = answer.and_then(|answer| answer.parse::<MessageStoreDetails>("snapshot save").ok());
 
     let remedy = match store.and_then(|store| store.engine) {
         Some(StoreEngine::Embedded) => "`switchboard messages save FILE` saves them",
@@ -114,7 +114,8 @@ async fn sources(client: &ApiClient, is_stale: bool) -> Result<Vec<BackupSource>
     };
 
     let answer = client.get("/v1/cluster").await?;
-    let mut members = print::body::<Cluster>("snapshot save", &answer)
+    let mut members = answer
+        .parse::<Cluster>("snapshot save")
         .map_or(Vec::new(), |cluster| cluster.members);
     // Followers that answer first, then the leader, then all other nodes.
     members.sort_by_key(|member| match member.state.as_str() {

@@ -39,7 +39,11 @@ pub(super) fn first(apps: &ConfiguredApps) -> Option<Arc<App>> {
 
 /// Credentials for programs. The secret of a file is not printed.
 pub(super) fn credentials(app: &App) -> Value {
-    json!({ "id": *app.id, "key": *app.key, "secret": (!app.is_fixed).then(|| app.secret.reveal()) })
+    json!({
+        "id": *app.id,
+        "key": *app.key,
+        "secret": (!app.is_fixed).then(|| app.secret.reveal()),
+    })
 }
 
 /// Code for pusher-js and for the server library, for a gateway's address of clients.

@@ -47,8 +47,12 @@ pub(super) async fn push(
     let Message { to, device, data } = message;
     let path = format!("/v1/users/{}/push", USERS[to as usize]);
     let push = json!({
-        "event": "chat", "data": data, "devices": [device],
-        "ack": "client", "timeout_ms": API_TIMEOUT_MS, "ttl_ms": TTL_MS,
+        "event": "chat",
+        "data": data,
+        "devices": [device],
+        "ack": "client",
+        "timeout_ms": API_TIMEOUT_MS,
+        "ttl_ms": TTL_MS,
     });
 
     // The push is repeated if the process that takes it is killed, or the nodes are electing.

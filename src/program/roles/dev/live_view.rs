@@ -53,10 +53,8 @@ pub(super) async fn items(playground: Arc<Playground>) -> impl Stream<Item = Val
         .inspect(move |_| wake.send_replace(()))
         .filter_map(ready);
     let processes = poll_repeatedly(Arc::clone(&playground), woken.clone(), processes);
-    stream::select(
-        events,
-        stream::select(processes, poll_repeatedly(playground, woken, directory)),
-    )
+    let directory = poll_repeatedly(playground, woken, directory);
+    stream::select(events, stream::select(processes, directory))
 }
 
 fn actions(receiver: broadcast::Receiver<Value>) -> impl Stream<Item = Value> {
@@ -79,7 +77,7 @@ fn changes(playground: Arc<Playground>, watch: Watch) -> impl Stream<Item = Opti
         loop {
             match watch.next().await {
                 Ok(WatchItem::Change(change)) => {
-                    let item = shown(&change, playground.at(Instant::now()));
+                    let item = change_item(&change, playground.at(Instant::now()));
                     return Some((item, (playground, watch)));
                 }
                 Ok(_) => {}
@@ -90,7 +88,7 @@ fn changes(playground: Arc<Playground>, watch: Watch) -> impl Stream<Item = Opti
     })
 }
 
-fn shown(change: &Change, at: f64) -> Option<Value> {
+fn change_item(change: &Change, at: f64) -> Option<Value> {
     let is_shown = match &change.kind {
         ChangeKind::ConnectionOpened | ChangeKind::ConnectionClosed => change
             .user
@@ -98,13 +96,19 @@ fn shown(change: &Change, at: f64) -> Option<Value> {
             .is_some_and(|user| USERS.contains(&user)),
         kind => matches!(kind, ChangeKind::GatewayUp | ChangeKind::GatewayDown),
     };
+    if !is_shown {
+        return None;
+    }
 
-    is_shown.then(|| {
-        json!({
-            "type": change.kind.name(), "at": at, "revision": change.revision, "gateway": change.gateway,
-            "user": change.user, "connection": change.connection, "reason": change.reason,
-        })
-    })
+    Some(json!({
+        "type": change.kind.name(),
+        "at": at,
+        "revision": change.revision,
+        "gateway": change.gateway,
+        "user": change.user,
+        "connection": change.connection,
+        "reason": change.reason,
+    }))
 }
 
 /// Item for the page, and the pause until the next poll.
@@ -122,8 +126,10 @@ fn poll_repeatedly<F: Future<Output = Sample>>(
     stream::unfold((woken, Duration::ZERO), move |(mut woken, pause)| {
         let playground = Arc::clone(&playground);
         async move {
+            // A poll follows in both cases: after an event, and at the end of the pause.
             let _ = Deadline::after(pause).limit(woken.changed()).await;
             sleep(POLL_INTERVAL_MIN).await;
+            // This poll also covers the events that came during the sleep.
             woken.mark_unchanged();
 
             let Sample { item, pause } = sample(playground).await;
@@ -143,9 +149,17 @@ async fn processes(playground: Arc<Playground>) -> Sample {
 
     let list = |processes: &[ProcessHandle]| processes.iter().map(process).collect::<Vec<_>>();
     let item = json!({
-        "type": "processes", "asked": asked, "at": playground.at(Instant::now()), "lease_ms": lease.as_millis(),
-        "nodes": list(&cluster.nodes), "gateways": list(&cluster.gateways), "leader": leader, "term": term,
+        "type": "processes",
+        "asked": asked,
+        "at": playground.at(Instant::now()),
+        "lease_ms": lease.as_millis(),
+        "nodes": list(&cluster.nodes),
+        "gateways": list(&cluster.gateways),
+        "leader": leader,
+        "term": term,
     });
+
+    // During an election there is no pause, so that the page sees when it ends.
     let pause = if is_electing {
         Duration::ZERO
     } else {
@@ -158,8 +172,12 @@ fn process(process: &ProcessHandle) -> Value {
     let addresses = &process.addresses;
     let status = process.status();
     json!({
-        "id": addresses.id, "api": addresses.api, "clients": addresses.clients,
-        "state": status.state, "pid": status.pid, "is_ready": status.is_ready(),
+        "id": addresses.id,
+        "api": addresses.api,
+        "clients": addresses.clients,
+        "state": status.state,
+        "pid": status.pid,
+        "is_ready": status.is_ready(),
     })
 }
 
@@ -184,19 +202,26 @@ async fn directory(playground: Arc<Playground>) -> Sample {
                 .iter()
                 .filter(|gateway| gateway.status().is_ready());
             json!({
-                "revision": sessions["revision"], "sessions": sessions["gateways"],
+                "revision": sessions["revision"],
+                "sessions": sessions["gateways"],
                 "ready": ready.map(|gateway| &gateway.addresses.id).collect::<Vec<_>>(),
-                "connections": list["connections"], "has_more": !list["next_cursor"].is_null(),
+                "connections": list["connections"],
+                "has_more": !list["next_cursor"].is_null(),
             })
         }
         _ => Value::Null,
     };
 
     let item = json!({
-        "type": "directory", "asked": asked, "at": playground.at(Instant::now()), "contents": contents,
+        "type": "directory",
+        "asked": asked,
+        "at": playground.at(Instant::now()),
+        "contents": contents,
         "lookup": {
-            "user": ABSENT_USER, "status": lookup.status.as_u16(),
-            "online": lookup.body["online"], "revision": lookup.body["revision"],
+            "user": ABSENT_USER,
+            "status": lookup.status.as_u16(),
+            "online": lookup.body["online"],
+            "revision": lookup.body["revision"],
         },
     });
     Sample {

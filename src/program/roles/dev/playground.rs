@@ -251,8 +251,14 @@ async fn act(
 
     // Nobody may be listening.
     let _ = playground.actions.send(json!({
-        "type": "action", "at": playground.at(moment), "role": role, "id": id, "action": action, "was": was,
-        "nodes_running": cluster.nodes_running(), "nodes": cluster.nodes.len(),
+        "type": "action",
+        "at": playground.at(moment),
+        "role": role,
+        "id": id,
+        "action": action,
+        "was": was,
+        "nodes_running": cluster.nodes_running(),
+        "nodes": cluster.nodes.len(),
     }));
     Ok(StatusCode::NO_CONTENT)
 }
