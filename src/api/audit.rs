@@ -75,7 +75,7 @@ impl AuditedRequest {
         segment: Option<&Segment>,
         parts: &mut Parts,
     ) -> Option<Self> {
-        if rule.action.is_empty() {
+        if !rule.is_audited() {
             return None;
         }
 
@@ -227,6 +227,10 @@ async fn store(
 
     telemetry::audit_lost(process);
     if losses.is_due() {
-        tracing::warn!(target: LOG, why, "the directory has not stored the last request; only this log has it");
+        tracing::warn!(
+            target: LOG,
+            why,
+            "the directory has not stored the last request; only this log has it"
+        );
     }
 }

@@ -113,6 +113,7 @@ impl RequestMetrics {
                 continue;
             }
 
+            // The first such result registers its counter, and adds it to a copy of the table.
             let result_label = [(names.result_label, result.to_string())];
             let counter = counter!(names.total, &[&labels()[..], &result_label].concat());
             counter.increment(1);

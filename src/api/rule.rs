@@ -122,6 +122,11 @@ impl Rule {
         }
     }
 
+    /// Whether the audit log records the requests.
+    pub(crate) fn is_audited(&self) -> bool {
+        !self.action.is_empty()
+    }
+
     /// Whether a request can select an app.
     pub(crate) fn takes_app(&self) -> bool {
         matches!(self.tenancy, Tenancy::App | Tenancy::AllApps)

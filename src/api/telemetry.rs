@@ -181,7 +181,9 @@ pub fn process_name(role: &str, id: &str) -> Arc<str> {
 
 /// Records a refusal or a close caused by a limit. `limit` is the name of its setting.
 pub fn limit_exceeded(process: &Arc<str>, limit: &'static str) {
-    counter!("switchboard_limits_exceeded_total", PROCESS_LABEL => Arc::clone(process), "limit" => limit).increment(1);
+    let label = Arc::clone(process);
+    counter!("switchboard_limits_exceeded_total", PROCESS_LABEL => label, "limit" => limit)
+        .increment(1);
 }
 
 /// Records a caller that the peer listener has refused with this error. A caller that leaves or
@@ -193,7 +195,9 @@ pub fn peer_refused(process: &Arc<str>, error: &io::Error) {
         io::ErrorKind::QuotaExceeded => "limit",
         _ => return,
     };
-    counter!("switchboard_peers_refused_total", PROCESS_LABEL => Arc::clone(process), "reason" => reason).increment(1);
+    let label = Arc::clone(process);
+    counter!("switchboard_peers_refused_total", PROCESS_LABEL => label, "reason" => reason)
+        .increment(1);
 }
 
 /// Records whether a process is ready, and the name and id of its cluster as far as it knows them.

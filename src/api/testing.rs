@@ -757,12 +757,12 @@ impl Backend for TestBackend {
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
         Box::pin(async move {
-            let overrides = self.overrides.lock().unwrap().passed_on;
+            let passed_on = self.overrides.lock().unwrap().passed_on;
             let headers = HeaderMap::from_iter([(
                 HeaderName::from_static("x-revision"),
                 HeaderValue::from_static("77"),
             )]);
-            let (status, body) = match overrides {
+            let (status, body) = match passed_on {
                 Some("") => (StatusCode::OK, path),
                 Some(body) => (StatusCode::OK, body),
                 None => (StatusCode::IM_A_TEAPOT, path),

@@ -14,8 +14,9 @@ use switchboard_wire::watch::AppChanges;
 #[derive(Debug, Default)]
 pub struct AppReplica {
     incoming: Lock<IncomingApps>,
-    shown: watch::Sender<Apps>,
-    has_shown: AtomicBool,
+    /// Latest complete set of apps, which readers get.
+    published: watch::Sender<Apps>,
+    has_published: AtomicBool,
     /// Revision at which each app began, if this process has seen that.
     starts: ReadMostly<BTreeMap<Arc<str>, Revision>>,
 }
@@ -24,13 +25,13 @@ pub struct AppReplica {
 struct IncomingApps {
     /// Apps according to the current watch.
     apps: Apps,
-    /// Revision of [`AppReplica::shown`].
-    shown_revision: Revision,
+    /// Revision of [`AppReplica::published`].
+    published_revision: Revision,
 }
 
 impl AppReplica {
     /// Applies a frame of a watch.
-    pub(crate) fn learn(&self, frame: AppChanges) {
+    pub(crate) fn apply(&self, frame: AppChanges) {
         let mut incoming = self.incoming.lock();
         if frame.anew {
             incoming.apps = Apps::default();
@@ -38,26 +39,28 @@ impl AppReplica {
         for change in frame.changes {
             incoming.apps.change(change);
         }
+
+        // Readers keep the former apps until the last frame of a list has arrived.
         if frame.more {
             return;
         }
 
         // The first apps that a process gets may be of any age.
-        if self.has_shown.swap(true, Ordering::Relaxed) {
-            self.note_starts(&incoming.apps);
+        if self.has_published.swap(true, Ordering::Relaxed) {
+            self.record_starts(&incoming.apps);
         }
-        incoming.shown_revision = frame.revision;
-        self.shown.send_replace(incoming.apps.clone());
+        incoming.published_revision = frame.revision;
+        self.published.send_replace(incoming.apps.clone());
     }
 
-    /// Records the start of the apps that are not among the shown ones.
-    fn note_starts(&self, apps: &Apps) {
-        let shown = self.current();
+    /// Records the start of the apps that are not among the published ones.
+    fn record_starts(&self, apps: &Apps) {
+        let published = self.current();
         let mut starts = self.starts.write();
-        for change in apps.changes_since(&shown) {
+        for change in apps.changes_since(&published) {
             match change {
                 AppChange::Put(app) => {
-                    let former = shown.get(&app.id);
+                    let former = published.get(&app.id);
                     if !former.is_some_and(|former| app.continues(former)) {
                         starts.insert(Arc::clone(&app.id), app.version);
                     }
@@ -80,17 +83,17 @@ impl AppReplica {
 
     /// Whether the cluster has or had an app.
     pub fn is_in_use(&self) -> bool {
-        self.incoming.lock().shown_revision > 0
+        self.incoming.lock().published_revision > 0
     }
 
     /// Current apps. They are at least as new as the changes that the watch has delivered.
     pub fn current(&self) -> Apps {
-        self.shown.borrow().clone()
+        self.published.borrow().clone()
     }
 
     /// Subscribes to the apps.
     pub fn follow(&self) -> watch::Receiver<Apps> {
-        self.shown.subscribe()
+        self.published.subscribe()
     }
 }
 
@@ -103,12 +106,12 @@ mod tests {
     #[test]
     fn apps_are_replaced_once_all_of_them_have_arrived() {
         let replica = AppReplica::default();
-        let learn = |anew, more, revision, ids: &[&str]| {
+        let apply = |anew, more, revision, ids: &[&str]| {
             let changes = ids
                 .iter()
                 .map(|id| AppChange::Put(App::new(id, id, "s", 0).into()))
                 .collect();
-            replica.learn(AppChanges {
+            replica.apply(AppChanges {
                 anew,
                 more,
                 revision,
@@ -116,13 +119,13 @@ mod tests {
             });
             replica.current().len()
         };
-        assert_eq!(learn(true, true, 9, &["a"]), 0);
-        assert_eq!(learn(false, false, 9, &["b"]), 2);
-        assert_eq!(learn(true, true, 12, &["a"]), 2);
-        assert_eq!(learn(false, false, 12, &["b", "c"]), 3);
+        assert_eq!(apply(true, true, 9, &["a"]), 0);
+        assert_eq!(apply(false, false, 9, &["b"]), 2);
+        assert_eq!(apply(true, true, 12, &["a"]), 2);
+        assert_eq!(apply(false, false, 12, &["b", "c"]), 3);
         assert!(replica.is_in_use());
         assert_eq!(
-            learn(true, false, 0, &[]),
+            apply(true, false, 0, &[]),
             0,
             "a backup from before the first app was restored"
         );

@@ -51,6 +51,7 @@ pub fn check(lease: Duration, election_max: Duration) -> Result<(), String> {
         ));
     }
 
+    // At worst, the failing renewal is sent one interval plus jitter after the last good one.
     let left = serve(lease).saturating_sub(renew_every(lease).mul_f64(1.0 + JITTER));
     let needed = election_max * 2 + FAIL_OVER_MARGIN;
     if left < needed {
@@ -73,6 +74,7 @@ pub fn check_election(election_max: Duration) -> Result<(), String> {
         return Ok(());
     }
 
+    // The condition of `check`, solved for the duration of an election.
     let left = longest.mul_f64(left_share());
     let election = left.saturating_sub(FAIL_OVER_MARGIN) / 2;
     Err(format!(
@@ -83,7 +85,11 @@ pub fn check_election(election_max: Duration) -> Result<(), String> {
 
 /// Share of a lease that is left when a renewal fails.
 fn left_share() -> f64 {
-    0.8 - 0.2 * (1.0 + JITTER)
+    // The shares of a lease that `serve` and `renew_every` return.
+    const SERVE_SHARE: f64 = 4.0 / 5.0;
+    const RENEW_SHARE: f64 = 1.0 / 5.0;
+
+    SERVE_SHARE - RENEW_SHARE * (1.0 + JITTER)
 }
 
 /// Shortest lease, in whole seconds, that leaves `needed`.

@@ -13,12 +13,12 @@ use switchboard_wire::watch::RuleChanges;
 pub struct RuleReplica {
     /// Rules according to the current watch.
     incoming: Lock<MessageRules>,
-    shown: ArcSwap<MessageRules>,
+    published: ArcSwap<MessageRules>,
 }
 
 impl RuleReplica {
     /// Applies a frame of a watch.
-    pub(crate) fn learn(&self, frame: RuleChanges) {
+    pub(crate) fn apply(&self, frame: RuleChanges) {
         let mut rules = self.incoming.lock();
         if frame.anew {
             *rules = MessageRules::default();
@@ -27,15 +27,16 @@ impl RuleReplica {
             rules.change(change);
         }
 
+        // Readers keep the former rules until the last frame of a list has arrived.
         if !frame.more {
-            self.shown.store(Arc::new(rules.clone()));
+            self.published.store(Arc::new(rules.clone()));
         }
     }
 
     /// Current rules, without a lock. They are at least as new as the changes that the watch has
     /// delivered.
     pub fn current(&self) -> impl Deref<Target = Arc<MessageRules>> {
-        self.shown.load()
+        self.published.load()
     }
 }
 
@@ -48,13 +49,13 @@ mod tests {
     #[test]
     fn rules_are_replaced_once_all_of_them_have_arrived() {
         let replica = RuleReplica::default();
-        let learn = |anew, more, app: &str| {
+        let apply = |anew, more, app: &str| {
             let of_app = AppRules {
                 app: app.into(),
                 generation: 1,
                 rules: Vec::new(),
             };
-            replica.learn(RuleChanges {
+            replica.apply(RuleChanges {
                 anew,
                 more,
                 changes: vec![RuleChange::Put(Arc::new(of_app))],
@@ -67,14 +68,14 @@ mod tests {
         };
         assert_eq!(
             [
-                learn(true, true, "a"),
-                learn(false, false, "b"),
-                learn(false, false, "c")
+                apply(true, true, "a"),
+                apply(false, false, "b"),
+                apply(false, false, "c")
             ],
             ["", "ab", "abc"]
         );
         assert_eq!(
-            [learn(true, true, "b"), learn(false, false, "d")],
+            [apply(true, true, "b"), apply(false, false, "d")],
             ["abc", "bd"]
         );
     }

@@ -248,10 +248,10 @@ impl WatchStream {
                 self.directory.access_changes().send_replace(());
             }
             WatchMessage::Apps(changes) => {
-                self.directory.apps().learn(changes);
+                self.directory.apps().apply(changes);
                 self.directory.access_changes().send_replace(());
             }
-            WatchMessage::Rules(changes) => self.directory.rules().learn(changes),
+            WatchMessage::Rules(changes) => self.directory.rules().apply(changes),
         }
         None
     }

@@ -140,7 +140,11 @@ macro_rules! expect {
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
             let state = self.state;
             let is_text = matches!(stringify!($method), "deserialize_str" | "deserialize_string");
-            let read = if is_text { self.inner.$method(visitor) } else { self.inner.deserialize_any(NoText(visitor)) };
+            let read = if is_text {
+                self.inner.$method(visitor)
+            } else {
+                self.inner.deserialize_any(NoText(visitor))
+            };
             read.inspect_err(|_| state.set_reason(|| format!("not {}", $expected)))
         }
     )*};
@@ -149,7 +153,11 @@ macro_rules! expect {
 /// Methods whose error messages from serde are clear enough.
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*)),* $(,)?) => {$(
-        fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, D::Error> {
+        fn $method<V: Visitor<'de>>(
+            self,
+            $($name: $type,)*
+            visitor: V,
+        ) -> Result<V::Value, D::Error> {
             self.inner.$method($($name,)* visitor)
         }
     )*};
@@ -173,11 +181,24 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     }
 
     forward! {
-        deserialize_any(), deserialize_i8(), deserialize_i16(), deserialize_i32(), deserialize_i64(),
-        deserialize_f32(), deserialize_f64(), deserialize_char(), deserialize_bytes(), deserialize_byte_buf(),
-        deserialize_unit(), deserialize_map(), deserialize_identifier(), deserialize_ignored_any(),
-        deserialize_unit_struct(name: &'static str), deserialize_newtype_struct(name: &'static str),
-        deserialize_tuple(len: usize), deserialize_tuple_struct(name: &'static str, len: usize),
+        deserialize_any(),
+        deserialize_i8(),
+        deserialize_i16(),
+        deserialize_i32(),
+        deserialize_i64(),
+        deserialize_f32(),
+        deserialize_f64(),
+        deserialize_char(),
+        deserialize_bytes(),
+        deserialize_byte_buf(),
+        deserialize_unit(),
+        deserialize_map(),
+        deserialize_identifier(),
+        deserialize_ignored_any(),
+        deserialize_unit_struct(name: &'static str),
+        deserialize_newtype_struct(name: &'static str),
+        deserialize_tuple(len: usize),
+        deserialize_tuple_struct(name: &'static str, len: usize),
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {

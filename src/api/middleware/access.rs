@@ -52,8 +52,10 @@ pub(crate) async fn check(
 ) -> Response {
     let (mut parts, body) = request.into_parts();
     let Some(routes) = routes else {
-        let unrouted = |()| unrouted::no_path(table, &parts.method, &parts.uri);
-        return check_process(api, &parts).map(unrouted).into_response();
+        if let Err(refused) = check_process(api, &parts) {
+            return refused.into_response();
+        }
+        return unrouted::no_path(table, &parts.method, &parts.uri);
     };
     let Some(route) = routes.with(&parts.method) else {
         return unrouted::no_method(table, routes, &parts);
@@ -63,10 +65,13 @@ pub(crate) async fn check(
         return refused.into_response();
     }
 
-    if !rule.action.is_empty() {
+    if rule.is_audited() {
         parts.extensions.insert(id.clone());
     }
-    let needs_segment = !rule.action.is_empty()
+
+    // Decoding the name in the path allocates. Only the audit log, the check of a connection's
+    // app, and the patterns of a key need it.
+    let needs_segment = rule.is_audited()
         || rule.reach == Reach::Connection
         || api.limits.access.keys != KeyPolicy::Ignored;
     let segment = if needs_segment && route.path.contains('{') {
@@ -89,6 +94,7 @@ pub(crate) async fn check(
         Ok(caller) => permit(api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
     };
+    // No handler has run, so a write with a temporary refusal is safe to repeat.
     let permitted = permitted.map_err(|refused| {
         if parts.method.is_safe() {
             refused
@@ -117,6 +123,7 @@ pub(crate) async fn check(
     });
 
     let response = match entry {
+        // Boxed, so that the futures of other requests need no room for the report.
         Some(entry) => Box::pin(entry.report(api.clone(), run(answer))).await,
         None => run(answer).await,
     };
@@ -145,16 +152,19 @@ fn handle(
         match validity.limit(&*api.backend, answer).await {
             Ok(response) => validity.limit_body(&api.backend, response),
             Err(ended) if is_read => ended.into_response(),
+            // The handler was dropped midway, so its write may have taken effect.
             Err(ended) => ended.applied(Applied::Unknown).into_response(),
         }
     })
 }
 
-/// Checks that this process may answer.
+/// Refuses requests about the cluster if this process is excluded from it, such as a removed node.
 fn check_process(api: &Api, parts: &Parts) -> Result<(), Error> {
     let path = parts.uri.path();
-    if (path.starts_with("/v1/") || is_goim_path(path))
-        && path != ABOUT_ITSELF
+    let is_about_cluster = (path.starts_with("/v1/") || is_goim_path(path)) && path != ABOUT_ITSELF;
+
+    // A watch with server-sent events reports its errors as events.
+    if is_about_cluster
         && !sse::is_watch(parts)
         && let Some(why) = api.backend.shut_out()
     {
@@ -229,7 +239,7 @@ async fn permit(
 
     // The leader finds the app of a change by its id, so a process that lags has to learn of a
     // removal first. Without a majority the change fails by itself.
-    if caller.app.is_some() && !rule.action.is_empty() {
+    if caller.app.is_some() && rule.is_audited() {
         let _ = api.backend.view().refresh(LINEARIZE_MAX).await;
     }
 

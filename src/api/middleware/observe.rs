@@ -99,7 +99,17 @@ impl<'r> Observation<'r> {
         if let Some(LogFields { method, path, from }) = self.logged.as_deref() {
             let request_id = self.id.text();
             let trace_id = self.trace.as_deref().and_then(Trace::trace_id);
-            tracing::debug!(%method, path, route, status, ?took, ?from, request_id, trace_id, "request");
+            tracing::debug!(
+                %method,
+                path,
+                route,
+                status,
+                ?took,
+                ?from,
+                request_id,
+                trace_id,
+                "request"
+            );
         }
         if let Some(trace) = &self.trace {
             log_hop!(API_LOG, trace, route, status, ?took, "answered a request");

@@ -50,6 +50,7 @@ pub(crate) async fn remember(backend: &dyn Backend, pushes: &[PushRequest]) {
         .into_iter()
         .map(|(topic, event)| ask(backend, topic, Some(event)))
         .collect();
+    // Boxed, so that the future of every other push needs no room for these requests.
     Box::pin(join_all(stores)).await;
 }
 

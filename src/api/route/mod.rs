@@ -148,8 +148,11 @@ impl PathRoutes {
                 .copied()
                 .find(|route| route.method == method)
         };
-        with(method.as_str())
-            .or_else(|| with("GET").filter(|_| method == Method::HEAD && !is_goim_path(self.path)))
+
+        match with(method.as_str()) {
+            None if method == Method::HEAD && !is_goim_path(self.path) => with("GET"),
+            found => found,
+        }
     }
 
     /// Value of the header `Allow`.

@@ -84,7 +84,12 @@ impl Parameter {
 /// Text without control characters. Its length is limited in bytes, so a text of other characters
 /// than ASCII can be refused although it is short enough here.
 pub(crate) fn text(bytes_min: usize, bytes_max: usize) -> Value {
-    json!({"type": "string", "minLength": bytes_min, "maxLength": bytes_max, "pattern": r"^[^\u0000-\u001f\u007f-\u009f]*$"})
+    json!({
+        "type": "string",
+        "minLength": bytes_min,
+        "maxLength": bytes_max,
+        "pattern": r"^[^\u0000-\u001f\u007f-\u009f]*$",
+    })
 }
 
 /// Name of a topic in any app.

@@ -81,12 +81,15 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let revision = ask(&api, &gateway, DirectoryRequest::Drain(drain)).await?;
 
     let view = api.backend.view();
-    let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
+    let is_applied = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
     let live = sessions.iter().find(|live| live.session.gateway == gateway);
-    let connections = live
-        .map(|live| live.connections)
-        .filter(|_| shown && view.holds_all());
+
+    // Only a complete view can count, and it may have become incomplete during the wait.
+    let connections = match live {
+        Some(live) if is_applied && view.holds_all() => Some(live.connections),
+        _ => None,
+    };
 
     let answer = DrainAnswer {
         gateway: gateway.to_string(),

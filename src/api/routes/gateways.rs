@@ -176,8 +176,9 @@ enum WithCarriers<'a, T> {
 }
 
 fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> WithCarriers<'a, T> {
-    let carrier = |SessionLoad { epoch, session, .. }: &SessionLoad| {
-        Some((*epoch, session.attachment.as_ref()?.carrier.to_string()))
+    let carrier = |live: &SessionLoad| {
+        let attachment = live.session.attachment.as_ref()?;
+        Some((live.epoch, attachment.carrier.to_string()))
     };
     let mut carriers: HashMap<_, _> = sessions.iter().filter_map(carrier).collect();
     if carriers.is_empty() {
@@ -306,30 +307,28 @@ fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64
         .map(|live| inverse(&live.session, live.connections))
         .sum();
 
-    let mut gateways: Vec<Gateway> = sessions
-        .iter()
-        .map(
-            |SessionLoad {
-                 epoch,
-                 session,
-                 connections,
-             }| Gateway {
-                id: session.gateway.to_string(),
-                url: session.addresses.url.as_deref().map(str::to_owned),
-                epoch: *epoch,
-                connections: *connections,
-                draining: draining(session),
-                weight: if sum > 0.0 {
-                    inverse(session, *connections) / sum
-                } else {
-                    0.0
-                },
-                lease_remaining_ms: leases.get(epoch).copied(),
-                lease_ms: session.lease_ms,
-                api: session.addresses.api.as_deref().map(str::to_owned),
-            },
-        )
-        .collect();
+    let mut gateways = Vec::with_capacity(sessions.len());
+    for live in sessions {
+        let session = &live.session;
+        // The sum is 0 if all gateways are drained.
+        let weight = if sum > 0.0 {
+            inverse(session, live.connections) / sum
+        } else {
+            0.0
+        };
+
+        gateways.push(Gateway {
+            id: session.gateway.to_string(),
+            url: session.addresses.url.as_deref().map(str::to_owned),
+            epoch: live.epoch,
+            connections: live.connections,
+            draining: draining(session),
+            weight,
+            lease_remaining_ms: leases.get(&live.epoch).copied(),
+            lease_ms: session.lease_ms,
+            api: session.addresses.api.as_deref().map(str::to_owned),
+        });
+    }
 
     gateways.sort_by(|a, b| a.id.cmp(&b.id));
     gateways

@@ -38,6 +38,8 @@ pub(super) async fn respond(
     let Some(newest) = results.iter().filter_map(granted).chain(epochs).max() else {
         return headers.json(StatusCode::OK, answer);
     };
+
+    // After a timeout, the answer only lacks the URLs of sessions that the view does not have yet.
     let _ = view.reach(newest, REACH_WITHIN).await;
 
     let mut answer = serde_json::to_value(answer).expect("an answer has a JSON form");

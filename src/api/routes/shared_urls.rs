@@ -49,6 +49,7 @@ pub(super) fn names(view: &dyn View) -> Vec<String> {
 
 /// Adds a warning to the answer that opens a session, if that session shares its URL.
 pub(super) async fn warn<T>(view: &dyn View, epoch: Epoch, answer: T) -> Warned<T> {
+    // The view needs the new session. A timeout costs only the warning.
     let _ = view.reach(epoch, REACH_WITHIN).await;
     let warning = shared_url_warning(view, epoch);
     Warned { answer, warning }

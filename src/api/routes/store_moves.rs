@@ -181,7 +181,11 @@ impl ChangeWithStore {
     /// Fails if a store that had to keep its messages is lost all the same: with its disk, by
     /// another request, or by a leader of an earlier release.
     pub(super) fn check_kept(&self, api: &Api) -> Result<(), Error> {
-        let Some(former) = self.former.filter(|_| self.must_keep) else {
+        if !self.must_keep {
+            return Ok(());
+        }
+
+        let Some(former) = self.former else {
             return Ok(());
         };
         let StoreOutcome::Lost(loss) = self.outcome(api, former.node) else {

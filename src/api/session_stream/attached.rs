@@ -154,6 +154,7 @@ impl<'a> AttachedStream<'a> {
         let mut socket = sink.reunite(source).expect("both halves are of one socket");
         let closing = async {
             if !matches!(end, CloseReason::Lost | CloseReason::Unauthorized) {
+                // The socket closes whether or not the process takes the last frames.
                 let _ = Deadline::after(CLOSE_WITHIN)
                     .limit(frames::write(&mut socket, last))
                     .await;
@@ -236,6 +237,7 @@ impl<'a> AttachedStream<'a> {
                     .settle(head.re()?, Some(body.unwrap_or_default()));
             }
             "ack" => self.stream().acknowledge(head.seq()?),
+            // The frames above get no response, so only the others could grow the queue.
             _ if self.stream().is_overrun() => {
                 return Err(CloseReason::Violation(
                     "the process reads no responses".into(),
@@ -336,7 +338,11 @@ impl<'a> AttachedStream<'a> {
             if self.stream().tick() {
                 let gateway = &self.process.gateway;
                 let epoch = self.stream().id.epoch;
-                tracing::warn!(%gateway, epoch, "the process of a session stream is stalled; pushes to it fail");
+                tracing::warn!(
+                    %gateway,
+                    epoch,
+                    "the process of a session stream is stalled; pushes to it fail"
+                );
             }
         }
     }

@@ -252,6 +252,7 @@ pub(super) async fn close(socket: &mut Socket, end: &CloseReason) {
             while let Some(Ok(_)) = socket.next().await {}
         }
     };
+    // A process that never answers the close frame must not keep the socket.
     let _ = Deadline::after(CLOSE_WITHIN).limit(closing).await;
 }
 

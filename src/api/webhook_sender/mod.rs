@@ -15,7 +15,7 @@ use futures_util::{FutureExt, StreamExt};
 use switchboard_directory::{DeadLetter, Failing, FeedPlace, Revision, WebhookReport};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::attempts::AttemptPace;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
 pub use answer::{ANSWER_BYTES_MAX, PostError, is_over};
 pub use retry_queues::{BatchLimit, QueueKey, Refusal, RetryPolicy};
@@ -152,11 +152,11 @@ impl<R: Route> WebhookSender<R> {
                 self.route.note(SenderEvent::Waiting(self.queues.waiting()));
             }
 
-            let due = self
-                .pace
-                .held_until(now)
-                .or(self.queues.due())
-                .filter(|_| is_active);
+            let due = if is_active {
+                self.pace.held_until(now).or(self.queues.due())
+            } else {
+                None
+            };
             tokio::select! {
                 Some(done) = in_flight.next() => match done {
                     Completion::Sent(batch, result) => self.settle(batch, result),
@@ -168,7 +168,7 @@ impl<R: Route> WebhookSender<R> {
                     }
                 },
                 read = self.route.next(), if is_active && self.queues.has_room() => self.take(read),
-                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
                 _ = report.tick(), if !is_reporting => {
                     self.queues.make_room(Instant::now(), clock::wall_ms());
                     if self.is_stalled() {

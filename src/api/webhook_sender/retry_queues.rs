@@ -336,13 +336,24 @@ impl RetryQueues {
 
     /// Time of the next call of [`Self::next`], unless something else happens before.
     pub(super) fn due(&self) -> Option<Instant> {
-        let retry = self.retry_times.first_key_value().map(|((due, _), _)| *due);
-        let retry = retry.filter(|_| self.retries_in_flight < RETRIES_IN_FLIGHT_MAX);
-        let retry = retry.map(|due| self.silent_until.map_or(due, |until| until.max(due)));
+        // Only the end of a request makes room for another one.
+        if self.in_flight >= IN_FLIGHT_MAX {
+            return None;
+        }
 
-        let end_of_silence = self.silent_until.filter(|_| self.changes.ready_count() > 0);
-        let next = [retry, end_of_silence].into_iter().flatten().min();
-        next.filter(|_| self.in_flight < IN_FLIGHT_MAX)
+        let mut retry = None;
+        if self.retries_in_flight < RETRIES_IN_FLIGHT_MAX
+            && let Some(&(due, _)) = self.retry_times.keys().next()
+        {
+            retry = Some(self.silent_until.map_or(due, |until| until.max(due)));
+        }
+
+        let end_of_silence = if self.changes.ready_count() > 0 {
+            self.silent_until
+        } else {
+            None
+        };
+        [retry, end_of_silence].into_iter().flatten().min()
     }
 
     /// Completes a request that the receiver took.

@@ -166,7 +166,12 @@ impl Name {
                 self.last = Some(found);
             }
             (Err(error), Some(last)) if !was_failing => {
-                tracing::warn!(%address, ?last, %error, "a name does not resolve; its last addresses stay in use");
+                tracing::warn!(
+                    %address,
+                    ?last,
+                    %error,
+                    "a name does not resolve; its last addresses stay in use"
+                );
             }
             _ => {}
         }

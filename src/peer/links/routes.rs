@@ -331,7 +331,12 @@ impl Routes {
                     Some(Attempt { result, directly }) = attempts.next() => match result {
                         Ok(connected) => return Some(connected),
                         Err(error) => {
-                            tracing::debug!(%address, directly, %error, "a process is not reached this way");
+                            tracing::debug!(
+                                %address,
+                                directly,
+                                %error,
+                                "a process is not reached this way"
+                            );
                             // The machine refuses the direct connection because the process has
                             // ended. Other nodes would get the same answer.
                             let is_refused = error.kind() == io::ErrorKind::ConnectionRefused;
@@ -479,7 +484,10 @@ impl Routes {
 
         match (note, before) {
             (Some(Reachability::Relayed), before) if before != note => {
-                tracing::warn!(%address, "a process can't be reached directly; a directory node passes the stream on");
+                tracing::warn!(
+                    %address,
+                    "a process can't be reached directly; a directory node passes the stream on"
+                );
             }
             (None, Some(Reachability::Relayed)) => {
                 tracing::info!(%address, "a process is reached directly again")

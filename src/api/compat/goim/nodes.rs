@@ -197,30 +197,23 @@ async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, 
     };
 
     let drains = view.drains();
-    let gateway = |SessionLoad {
-                       epoch,
-                       session,
-                       connections,
-                   }: SessionLoad| {
-        let addresses = &session.addresses;
-        let address = addresses
-            .url
-            .as_deref()
-            .filter(|_| addresses.peer.is_some())
-            .and_then(ClientAddress::of_url)?;
-        let is_draining = drains.contains_key(&session.gateway);
+    let gateway = |live: SessionLoad| {
+        let addresses = &live.session.addresses;
+        let (Some(url), Some(_)) = (&addresses.url, &addresses.peer) else {
+            return None;
+        };
+
         Some(Gateway {
-            epoch,
-            name: Arc::clone(&session.gateway),
-            connections,
-            is_draining,
-            address,
+            address: ClientAddress::of_url(url)?,
+            epoch: live.epoch,
+            name: Arc::clone(&live.session.gateway),
+            connections: live.connections,
+            is_draining: drains.contains_key(&live.session.gateway),
         })
     };
 
-    Ok(Some(
-        sessions.value.into_iter().filter_map(gateway).collect(),
-    ))
+    let gateways = sessions.value.into_iter().filter_map(gateway).collect();
+    Ok(Some(gateways))
 }
 
 impl ClientAddress {
@@ -248,6 +241,7 @@ fn choose(mut gateways: Vec<Gateway>) -> Vec<ClientAddress> {
     let weight = |gateway: &Gateway| (WEIGHT_MAX / gateway.connections.saturating_add(1)).max(1);
     let mut chosen: Vec<ClientAddress> = Vec::new();
     while chosen.len() < NODES_MAX && !gateways.is_empty() {
+        // A weighted draw: each gateway owns a stretch of the sum as long as its weight.
         let mut point = random::below(gateways.iter().map(weight).sum());
         let mut place = 0;
         while point >= weight(&gateways[place]) {

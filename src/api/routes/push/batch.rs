@@ -57,39 +57,50 @@ async fn batch(
     let share = request.extensions().get::<BodyShare>().cloned();
 
     let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
-    let (items, is_independent) = items_of(body.parse()?, key.is_some(), &api)?;
+    let BatchItems {
+        items,
+        is_independent,
+    } = items_of(body.parse()?, key.is_some(), &api)?;
+
+    // Only independent pushes have this field, so it counts as unknown in `items`.
     if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
         body.unknown
             .check("field", "idempotency_key", &[])
             .map_err(|why| Error::bad_request(format!("items: {why}")))?;
     }
 
+    // `checks` has an entry for each item, and `requests` one for each item that has passed.
     let mut requests = Vec::with_capacity(items.len());
     let mut checks = Vec::with_capacity(items.len());
     let of_batch = caller.tenant.stored("batch");
     for (index, item) in items.into_iter().enumerate() {
-        let id = (!is_independent).then(|| {
-            PushId::new(
+        // With the same key, a repeated batch gives each position the same id again.
+        let id = if is_independent {
+            None
+        } else {
+            let mut digits = itoa::Buffer::new();
+            Some(PushId::new(
                 key.as_deref(),
-                &[&of_batch, itoa::Buffer::new().format(index)],
-            )
-        });
-        let id = id.transpose()?;
+                &[&of_batch, digits.format(index)],
+            )?)
+        };
 
         // The request itself has paid for one push.
-        let is_allowed = if is_independent && index > 0 {
-            access::check_rate(&api, &caller)
-        } else {
-            Ok(())
+        if is_independent
+            && index > 0
+            && let Err(refused) = access::check_rate(&api, &caller)
+        {
+            checks.push(Err(refused));
+            continue;
+        }
+
+        let request = match request_of(item, id, &body.bytes, &caller, &api) {
+            Ok(request) => request,
+            Err(refused) => {
+                checks.push(Err(refused));
+                continue;
+            }
         };
-        let request =
-            match is_allowed.and_then(|()| request_of(item, id, &body.bytes, &caller, &api)) {
-                Ok(request) => request,
-                Err(refused) => {
-                    checks.push(Err(refused));
-                    continue;
-                }
-            };
 
         let checked = check_target(&api, &caller, &request.target).await;
         if checked.is_ok() {
@@ -103,6 +114,7 @@ async fn batch(
 
     fresh.prepare(api.backend.view(), &mut requests).await?;
     if is_independent && takes_lines {
+        // Boxed, so that the futures of other batches need no room for this one.
         return Ok(Box::pin(result_lines::send(api, requests, checks, share)).await);
     }
 
@@ -120,25 +132,33 @@ async fn batch(
     ))
 }
 
-/// Items of a batch, and whether they are independent.
-fn items_of<'a>(
-    batch: PushBatch<'a>,
-    has_key: bool,
-    api: &Api,
-) -> Result<(Vec<PushItem<'a>>, bool), Error> {
-    let (name, items) = match (batch.items, batch.independent) {
+struct BatchItems<'a> {
+    items: Vec<PushItem<'a>>,
+    /// Whether each item has its own idempotency key, and counts against the rate limit.
+    is_independent: bool,
+}
+
+/// Selects the list of a batch, and checks its length.
+fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchItems<'a>, Error> {
+    let is_independent = batch.items.is_none();
+    let items = match (batch.items, batch.independent) {
         // Earlier releases ignore the second list.
-        (Some(items), _) => ("items", items),
+        (Some(items), _) => items,
         (None, Some(_)) if has_key => {
             return Err(Error::bad_request(
                 "Idempotency-Key: independent pushes have a field `idempotency_key` each",
             ));
         }
-        (None, Some(items)) => ("independent", items),
+        (None, Some(items)) => items,
         (None, None) => return Err(Error::bad_request("body: missing field `items`")),
     };
 
     if items.len() > api.limits.push_items_max {
+        let name = if is_independent {
+            "independent"
+        } else {
+            "items"
+        };
         let why = format!(
             "{name}: {}; at most {} a batch",
             items.len(),
@@ -146,7 +166,10 @@ fn items_of<'a>(
         );
         return Err(Error::too_large(why).with_limit("push_items_max"));
     }
-    Ok((items, name == "independent"))
+    Ok(BatchItems {
+        items,
+        is_independent,
+    })
 }
 
 /// Converts an item. Without an `id` it gets the one that the route of its target would give it.
@@ -196,12 +219,16 @@ fn address_of(
         }
     };
 
+    if let Some(id) = id {
+        return Ok(PushAddress { target, id });
+    }
+
     let named = match &target {
         Target::User(user) => ["user", user],
         Target::Topic(topic) => ["topic", topic],
         _ => ["connection", item.connection.as_deref().unwrap_or_default()],
     };
-    let id = id.map_or_else(|| PushId::new(key, &named), Ok)?;
+    let id = PushId::new(key, &named)?;
     Ok(PushAddress { target, id })
 }
 

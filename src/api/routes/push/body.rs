@@ -208,9 +208,13 @@ impl StreamPush<'_> {
         }
 
         // A repeated push can find other topics, and a process that checks it would refuse it.
-        let names = self.sessions_of.as_ref().filter(|_| self.ack == Ack::None);
-        let names = names
-            .ok_or_else(|| Error::bad_request("split: only with `sessions_of`, and ack `none`"))?;
+        let names = match &self.sessions_of {
+            Some(names) if self.ack == Ack::None => names,
+            _ => {
+                let why = "split: only with `sessions_of`, and ack `none`";
+                return Err(Error::bad_request(why));
+            }
+        };
 
         let parse = |data| serde_json::from_str::<Vec<&RawValue>>(RawValue::get(data));
         match self.data.map(parse) {
@@ -291,7 +295,6 @@ impl PushBody<'_> {
             .transpose()?;
         // No caller learns who has missed a broadcast, so detached clients receive it later. A push
         // to one user reports the failure, so that the caller can reach the user in another way.
-
         let ttl_ms = self
             .ttl_ms
             .or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
