@@ -115,7 +115,12 @@ impl Change {
             "at": clock::rfc3339(clock::wall_ms()),
         });
 
-        tracing::warn!(%after, %now, reason, "changes are missing; readers have to read the current state");
+        tracing::warn!(
+            %after,
+            %now,
+            reason,
+            "changes are missing; readers have to read the current state"
+        );
         counter!("switchboard_bridge_gaps_total").increment(1);
         Self {
             json: gap.to_string().into(),

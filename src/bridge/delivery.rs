@@ -254,20 +254,19 @@ impl<R> Deliveries<R> {
         let number = self.next;
         let pushes = self.lanes.sink.rules.pushes(&message);
 
-        // All pushes of a message share their body.
+        // A message that makes no push has one part: its dead letter.
         let parts = pushes.as_ref().map_or(1, Vec::len);
+        // All pushes of a message share their body.
         let body = pushes.as_ref().map_or(0, |pushes| pushes[0].body.len());
         let bytes = message.size() + body;
-        self.open.insert(
-            number,
-            OpenMessage {
-                message,
-                receipt,
-                parts,
-                bytes,
-                since: Instant::now(),
-            },
-        );
+        let open = OpenMessage {
+            message,
+            receipt,
+            parts,
+            bytes,
+            since: Instant::now(),
+        };
+        self.open.insert(number, open);
         self.next = number + 1;
         self.bytes += bytes;
         gauge!("switchboard_bridge_waiting").increment(1);
@@ -417,6 +416,7 @@ impl Lanes {
         let mut backoff = Backoff::default();
         let mut unreached = None;
         let mut permit = None;
+        // This guard keeps the bridge unready until the next attempt has ended.
         let mut _retrying;
         loop {
             _retrying = match attempt {
@@ -427,6 +427,7 @@ impl Lanes {
                     if deadline.has_passed() {
                         return Err(Undeliverable::Unreached(why));
                     }
+                    // The API works, so other retries may have the permit during the pause.
                     permit = None;
                     None
                 }
@@ -451,6 +452,7 @@ impl Lanes {
             self.slow.acquire().await
         };
 
+        // A slow attempt trades its permit for one of the slow lane, so that a new push can begin.
         tokio::select! {
             biased;
             done = &mut attempt => done,
@@ -489,7 +491,12 @@ impl Lanes {
             while let Err(error) = store_dead_letter(letter.clone()).await {
                 let error = error.to_string();
                 if logs.unstored.is_due() {
-                    tracing::error!(%message, reason, error, "a dead letter can't be stored; the bridge tries again");
+                    tracing::error!(
+                        %message,
+                        reason,
+                        error,
+                        "a dead letter can't be stored; the bridge tries again"
+                    );
                 }
                 _retrying = Some(health.retrying("dead letters can't be stored", error));
                 backoff.pause().await;
@@ -497,7 +504,12 @@ impl Lanes {
         }
 
         if logs.undelivered.is_due() {
-            tracing::warn!(%message, reason, stored = store_dead_letter.is_some(), "a message can't be delivered");
+            tracing::warn!(
+                %message,
+                reason,
+                stored = store_dead_letter.is_some(),
+                "a message can't be delivered"
+            );
         }
     }
 }

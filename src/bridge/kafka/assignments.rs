@@ -113,6 +113,7 @@ impl Assignments {
                         .map(|gap| (gap.end.min(oldest) - gap.start).max(0));
                     count_trimmed(&partition.topic, partition.number, deleted.sum());
                 }
+                // The next call tries these gaps again.
                 Err(_) => self.gaps.lock().entry(partition).or_default().extend(gaps),
             }
         }

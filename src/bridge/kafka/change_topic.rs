@@ -16,7 +16,7 @@ use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use tokio::time::Instant;
 
-use super::{ANSWER_TIMEOUT, KafkaSettings, apart};
+use super::{ANSWER_TIMEOUT, KafkaSettings, call_blocking};
 use crate::changes::{Change, ChangeId, ChangeLog, Position};
 use crate::error::BrokerError;
 
@@ -65,7 +65,7 @@ impl ChangeTopic {
         let mark = position.to_string();
         let consumer = Arc::clone(&self.consumer);
 
-        apart(move || {
+        call_blocking(move || {
             let mut offsets = TopicPartitionList::new();
             for (partition, end) in ends {
                 let mut place = offsets.add_partition(&topic, partition);
@@ -109,14 +109,13 @@ fn committed(
 
     let mut ends = BTreeMap::new();
     let mut position = None;
-    for place in consumer
-        .committed_offsets(asked, ANSWER_TIMEOUT)?
-        .elements()
-    {
+    let offsets = consumer.committed_offsets(asked, ANSWER_TIMEOUT)?;
+    for place in offsets.elements() {
         let (first, end) = consumer.fetch_watermarks(topic, place.partition(), ANSWER_TIMEOUT)?;
         let end = match place.offset() {
             Offset::Offset(offset) => {
                 position = position.or_else(|| place.metadata().parse().ok());
+                // The brokers may have deleted the record at the committed offset.
                 offset.max(first)
             }
             // A partition that was added later is read from its beginning.
@@ -187,7 +186,7 @@ impl ChangeLog for ChangeTopic {
         let consumer = Arc::clone(&self.consumer);
         let topic = Arc::clone(&self.topic);
 
-        let found = apart(move || {
+        let found = call_blocking(move || {
             let mut checkpoint = committed(&producer, &consumer, &topic)?;
             let written = read(&consumer, &topic, &mut checkpoint.ends)?;
             Ok((checkpoint, written))
@@ -225,6 +224,7 @@ impl ChangeLog for ChangeTopic {
             self.ends.insert(stored.partition, stored.offset + 1);
         }
 
+        // A gap is committed at once, because `read` would not recognize it after a restart.
         let is_due = self.committed.is_none_or(|at| at.elapsed() >= COMMIT_EVERY);
         if changes.is_empty() || has_gap || is_due {
             self.commit(position).await?;

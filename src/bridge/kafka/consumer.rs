@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::assignments::{Assignments, Partition};
 use super::offsets::Offsets;
 use super::patterns::{self, is_pattern};
-use super::{ANSWER_TIMEOUT, KafkaSettings, apart};
+use super::{ANSWER_TIMEOUT, KafkaSettings, call_blocking};
 use crate::backoff::Backoff;
 use crate::delivery::Deliveries;
 use crate::health::PartHealth;
@@ -49,7 +49,7 @@ type GroupConsumer = StreamConsumer<Assignments>;
 
 /// Creates the consumer, which has not joined its group yet.
 pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaError> {
-    let of_patterns = patterns::properties(settings);
+    let pattern_properties = patterns::consumer_properties(settings);
     let mut defaults = vec![
         // `Assignments` says where a partition begins. This is for an offset that was deleted.
         ("auto.offset.reset", "earliest"),
@@ -58,11 +58,9 @@ pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaErr
         // Records that wait in memory, besides those that are being pushed.
         ("queued.max.messages.kbytes", "32768"),
     ];
-    defaults.extend(
-        of_patterns
-            .iter()
-            .map(|(name, value)| (*name, value.as_str())),
-    );
+    for (name, value) in &pattern_properties {
+        defaults.push((*name, value.as_str()));
+    }
 
     let mut config = settings.client(&defaults);
     // The position is committed from time to time, and only passes records with an outcome.
@@ -103,6 +101,7 @@ pub(super) async fn run(
 
 /// Notes where the partitions end now, and subscribes.
 async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &PartHealth) {
+    // The operator's property overrides `from_start`. Its last value counts, as in the client.
     let reset = settings
         .properties
         .iter()
@@ -115,7 +114,7 @@ async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &
     loop {
         let consumer = Arc::clone(consumer);
         let settings = settings.clone();
-        let joined = apart(move || {
+        let joined = call_blocking(move || {
             if !from_start {
                 for topic in &settings.topics {
                     note_ends(&consumer, &settings, topic)?;
@@ -138,17 +137,16 @@ fn note_ends(
     settings: &KafkaSettings,
     topic: &str,
 ) -> Result<(), KafkaError> {
-    let metadata = consumer.fetch_metadata(
-        Some(topic).filter(|topic| !is_pattern(topic)),
-        ANSWER_TIMEOUT,
-    )?;
+    // Without a name, the brokers list all topics.
+    let name = if is_pattern(topic) { None } else { Some(topic) };
+    let metadata = consumer.fetch_metadata(name, ANSWER_TIMEOUT)?;
+
     let mut all = TopicPartitionList::new();
-    let prefix = patterns::prefix(topic);
-    for topic in metadata
-        .topics()
-        .iter()
-        .filter(|topic| topic.name().starts_with(prefix))
-    {
+    let prefix = patterns::literal_prefix(topic);
+    for topic in metadata.topics() {
+        if !topic.name().starts_with(prefix) {
+            continue;
+        }
         for partition in topic.partitions() {
             all.add_partition(topic.name(), partition.id());
         }
@@ -158,18 +156,18 @@ fn note_ends(
     }
 
     // A client never finds the leaders of the topics that it leaves out, and a pattern lists them.
-    let create = || {
-        settings
-            .client(&[])
-            .remove(patterns::LEFT_OUT)
-            .create::<BaseConsumer>()
+    let unfiltered_client = if is_pattern(topic) {
+        let mut config = settings.client(&[]);
+        config.remove(patterns::BLACKLIST);
+        Some(config.create::<BaseConsumer>()?)
+    } else {
+        None
     };
-    let of_all_topics = is_pattern(topic).then(create).transpose()?;
 
     // A partition with an offset needs no start, and its leader may be down.
     for place in consumer.committed_offsets(all, ANSWER_TIMEOUT)?.elements() {
         if !matches!(place.offset(), Offset::Offset(_)) {
-            let (_, end) = match &of_all_topics {
+            let (_, end) = match &unfiltered_client {
                 Some(client) => {
                     client.fetch_watermarks(place.topic(), place.partition(), ANSWER_TIMEOUT)?
                 }
@@ -197,7 +195,8 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
             let consumer = Arc::clone(consumer);
             let name = Some(topic.clone()).filter(|topic| !is_pattern(topic));
             let asked =
-                apart(move || consumer.fetch_metadata(name.as_deref(), ANSWER_TIMEOUT)).await;
+                call_blocking(move || consumer.fetch_metadata(name.as_deref(), ANSWER_TIMEOUT))
+                    .await;
             let problem = match asked {
                 Ok(_) if is_pattern(topic) => None,
                 Ok(found) => found
@@ -255,6 +254,7 @@ async fn forward(
         }
 
         let reads = has_room || is_paused.load(Ordering::Relaxed);
+        let polls = reads && !is_stuck;
         tokio::select! {
             Place { partition, offset } = deliveries.settled() => {
                 let position = partitions.entry(partition.clone()).or_default().settle(offset);
@@ -262,13 +262,13 @@ async fn forward(
                 let _ = consumer.store_offset(&partition.topic, partition.number, position - 1);
             }
             // Paused partitions have no records, but reading them shows that this consumer lives.
-            record = consumer.recv(), if reads && !is_stuck && !stop.is_cancelled() => match record {
+            record = consumer.recv(), if polls && !stop.is_cancelled() => match record {
                 Ok(record) => {
                     let partition = Partition::new(record.topic(), record.partition());
                     let offset = record.offset();
                     consumer.context().note_read(&partition, offset);
                     partitions.entry(partition.clone()).or_default().begin(offset);
-                    deliveries.add(received(&record, group), Place { partition, offset });
+                    deliveries.add(to_message(&record, group), Place { partition, offset });
 
                     backoff = Backoff::default();
                     error_until = None;
@@ -302,7 +302,7 @@ async fn forward(
     }
 }
 
-fn received(record: &BorrowedMessage<'_>, group: &str) -> Message {
+fn to_message(record: &BorrowedMessage<'_>, group: &str) -> Message {
     let topic = record.topic();
     let partition = record.partition();
     let offset = record.offset();

@@ -137,6 +137,7 @@ async fn store(
         });
     }
 
+    // Only the entries of Redis streams have fields instead.
     let Content::Payload(payload) = &message.content else {
         return Ok(());
     };
@@ -208,8 +209,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Runs a blocking call of librdkafka apart from the async threads.
-async fn apart<T: Send + 'static>(
+/// Runs a blocking call of librdkafka outside the async threads.
+async fn call_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, KafkaError> + Send + 'static,
 ) -> Result<T, BrokerError> {
     Ok(threads::run_blocking(work).await??)

@@ -103,7 +103,10 @@ impl Backlog {
 
         while self.entries.len() >= self.limits.messages || self.bytes >= self.limits.bytes {
             // The reader is pushing the oldest messages. Its successor needs the newest ones.
-            let Some(&oldest) = self.entries.keys().next().filter(|_| !self.is_read) else {
+            if self.is_read {
+                return false;
+            }
+            let Some(&oldest) = self.entries.keys().next() else {
                 return false;
             };
             self.settle(oldest);
@@ -113,6 +116,7 @@ impl Backlog {
             self.evicted.end = oldest + 1;
         }
 
+        // After a mark, all bridges derive the same identity, and so the same idempotency key.
         let start = self
             .starts
             .back()
@@ -122,13 +126,11 @@ impl Backlog {
         });
 
         self.bytes += message.size();
-        self.entries.insert(
-            number,
-            Entry {
-                message: Arc::new(message),
-                has_place: start.is_some(),
-            },
-        );
+        let entry = Entry {
+            message: Arc::new(message),
+            has_place: start.is_some(),
+        };
+        self.entries.insert(number, entry);
         true
     }
 

@@ -145,7 +145,11 @@ impl Group {
             Ok(answer) => answer,
             Err(error) if error.code().is_some() => {
                 if self.refusals.is_due() {
-                    tracing::warn!(stream = %self.stream, %error, "lag and trimmed entries of the stream are unknown");
+                    tracing::warn!(
+                        stream = %self.stream,
+                        %error,
+                        "lag and trimmed entries of the stream are unknown"
+                    );
                 }
                 return Ok(());
             }
@@ -173,7 +177,11 @@ impl Group {
                 .set(u32::try_from(lag).unwrap_or(u32::MAX));
         }
         if claimed > 0 {
-            tracing::info!(stream = %self.stream, claimed, "the bridge takes entries that other consumers have left");
+            tracing::info!(
+                stream = %self.stream,
+                claimed,
+                "the bridge takes entries that other consumers have left"
+            );
             self.has_claimed.store(true, Ordering::Relaxed);
         }
         self.count_trimmed(trimmed);
@@ -185,7 +193,11 @@ impl Group {
         if count > 0 {
             Outcome::Trimmed.count(count);
             if self.losses.is_due() {
-                tracing::warn!(stream = %self.stream, count, "entries were trimmed or deleted before they were pushed");
+                tracing::warn!(
+                    stream = %self.stream,
+                    count,
+                    "entries were trimmed or deleted before they were pushed"
+                );
             }
         }
     }
@@ -215,7 +227,11 @@ impl Group {
             .arg("MKSTREAM");
         match connection.send::<Value>(&command).await {
             Ok(_) => {
-                tracing::info!(stream = %self.stream, after = begin, "the bridge has created its consumer group")
+                tracing::info!(
+                    stream = %self.stream,
+                    after = begin,
+                    "the bridge has created its consumer group"
+                );
             }
             Err(error) if error.code() == Some("BUSYGROUP") => {}
             Err(error) => return Err(error),

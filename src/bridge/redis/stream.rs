@@ -142,7 +142,9 @@ async fn forward(
                     in_flight.settled.push(id);
                 }
             }
-            Some(read) = reads.next(), if in_flight.deliveries.has_room() && !stop.is_cancelled() => {
+            Some(read) = reads.next(),
+                if in_flight.deliveries.has_room() && !stop.is_cancelled() =>
+            {
                 in_flight.add_batch(group, read?);
                 works();
             }
