@@ -26,7 +26,9 @@ impl OperationMetrics {
         let requests = |result: &'static str| {
             counter!(
                 "switchboard_store_requests_total",
-                "process" => process(), "operation" => operation, "result" => result
+                "process" => process(),
+                "operation" => operation,
+                "result" => result
             )
         };
 
@@ -39,7 +41,8 @@ impl OperationMetrics {
             full: requests("full"),
             duration: histogram!(
                 "switchboard_store_request_duration_seconds",
-                "process" => process(), "operation" => operation
+                "process" => process(),
+                "operation" => operation
             ),
             failures: LogThrottle::default(),
         }

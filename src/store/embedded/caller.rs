@@ -109,6 +109,7 @@ impl Caller {
                 RECONNECT_EVERY
             };
             let interval = random::jittered(interval, 0.2);
+            // A pause cuts the interval short, because calls wait for the check that ends it.
             sleep(PAUSE_CHECK_EVERY).await;
             let _ = Deadline::after(interval - PAUSE_CHECK_EVERY)
                 .limit(self.pauses.begun())
@@ -186,6 +187,7 @@ impl Caller {
                     .note_stop(choice.generation, at, stop.incarnation);
             }
         };
+        // A process that has reached the store gets the notice itself. Any other asks once.
         if self.seen_in(choice).is_none() {
             self.has_asked.get_or_init(ask).await;
         }
@@ -212,6 +214,7 @@ impl Caller {
                 let _permit = permit
                     .map_err(|_| unavailable("too many messages wait for the message store"))?;
 
+                // Even if the pause outlasts this wait, the attempt below yields the error.
                 let _ = patience.limit(self.pauses.over()).await;
                 *deadline = Deadline::after(CALL_WITHIN);
 
@@ -262,6 +265,7 @@ impl Caller {
                 ));
             }
             Some(host) => {
+                // The first wait is for room in the queue, and the second for the answer.
                 let answer = async { host.submit(self.seen_in(choice), operation).await.await };
                 deadline
                     .limit(answer)
@@ -348,6 +352,7 @@ impl Caller {
             Err(_) => String::from("does not answer"),
         };
 
+        // An announced stop turns this failure into a pause.
         let _ = deadline.limit(Box::pin(self.look_for_stop(choice))).await;
         let why = format!("node {node} has the message store, and {why}");
 

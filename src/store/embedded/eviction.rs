@@ -49,7 +49,11 @@ impl Evictions {
             ("key", &mut self.keys),
             ("stream", &mut self.streams),
         ] {
-            let evicted = counter!("switchboard_store_evicted_total", "process" => Arc::clone(process), "kind" => kind);
+            let evicted = counter!(
+                "switchboard_store_evicted_total",
+                "process" => Arc::clone(process),
+                "kind" => kind
+            );
             evicted.increment(std::mem::take(count));
         }
     }
@@ -83,7 +87,8 @@ impl StreamWriter<'_> {
                 "streams without messages"
             };
             tracing::warn!(
-                app = %ledger.review.app_id(&payer.app), evicts,
+                app = %ledger.review.app_id(&payer.app),
+                evicts,
                 "the message store is full, and evicts from its largest user to make room for others; clients see \
                  gaps. Raise --message-store-max-size, or find the cause with `switchboard messages streams`"
             );
@@ -117,6 +122,7 @@ impl StreamWriter<'_> {
                 Some(_) => self.evict_largest(owner, floor, budget)?,
             };
 
+            // An account without streams has nothing left to pay with.
             let is_gone = self.records.ledger.account(owner).is_none();
             let paid = if is_gone {
                 debt
@@ -124,6 +130,7 @@ impl StreamWriter<'_> {
                 bytes_before.saturating_sub(self.records.state.bytes)
             };
             self.records.ledger.evictions.pay(owner, paid);
+            // A search that removes nothing costs budget too, so that this loop ends.
             budget = budget.saturating_sub(removed.max(1));
         }
         Ok(budget)

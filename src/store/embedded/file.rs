@@ -59,7 +59,8 @@ impl StoreFile {
                 let aside = dir.join(DAMAGED);
                 fs::rename(dir.join(NAME), &aside).map_err(Error::Io)?;
                 tracing::error!(
-                    %error, to = %aside.display(),
+                    %error,
+                    to = %aside.display(),
                     "the file of the message store is damaged and was set aside; clients see its messages as gaps"
                 );
 
@@ -93,18 +94,17 @@ impl StoreFile {
             first_appends: FirstAppends::new(),
         };
 
+        // A copy has the records of its original, but a creation time of its own.
         let known_ns = std::mem::replace(&mut file.state.created_ns, created_ns);
         if known_ns.is_some() && known_ns != created_ns {
             file.begin_era("the file is a copy");
         }
 
-        file.state.checkpoints.insert(
-            0,
-            Checkpoint {
-                incarnation: random::number(),
-                commit: 0,
-            },
-        );
+        let current = Checkpoint {
+            incarnation: random::number(),
+            commit: 0,
+        };
+        file.state.checkpoints.insert(0, current);
 
         let receipts = receipt::all_in(dir).map_err(Error::Io)?;
         for found in &receipts {
@@ -114,6 +114,8 @@ impl StoreFile {
             file.compare(found.checkpoint);
         }
 
+        // This commit stores the incarnation and any new era before the former receipts are
+        // removed.
         file.write(|mut records| {
             records.table.insert(FORMAT_KEY, &*encode(&FORMAT))?;
             Ok(())
@@ -137,6 +139,7 @@ impl StoreFile {
             .checkpoints
             .iter()
             .position(|checkpoint| checkpoint.incarnation == seen.incarnation);
+        // Index 0 is the running incarnation, which has lost nothing.
         if known.is_some_and(|at| at == 0 || seen.commit <= self.state.checkpoints[at].commit) {
             return false;
         }
@@ -146,13 +149,11 @@ impl StoreFile {
         self.state
             .checkpoints
             .retain(|checkpoint| checkpoint.incarnation != seen.incarnation);
-        self.state.checkpoints.insert(
-            1,
-            Checkpoint {
-                commit: u64::MAX,
-                ..seen
-            },
-        );
+        let covered = Checkpoint {
+            commit: u64::MAX,
+            ..seen
+        };
+        self.state.checkpoints.insert(1, covered);
         true
     }
 
@@ -195,6 +196,7 @@ impl StoreFile {
             .insert(STATE_KEY, &*encode(state))?;
         transaction.commit()?;
 
+        // A receipt that is ahead of the file would look like a rollback, so it follows the commit.
         if let Some(receipt) = &mut self.receipt {
             receipt.advance(state.checkpoints[0])?;
         }
@@ -219,11 +221,8 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<(Database, Option<
 }
 
 pub(super) fn stored_state(database: &Database) -> Result<Option<FileState>, FileError> {
-    let table = match database
-        .begin_read()
-        .map_err(Error::from)?
-        .open_table(TABLE)
-    {
+    let transaction = database.begin_read().map_err(Error::from)?;
+    let table = match transaction.open_table(TABLE) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
         table => table.map_err(Error::from)?,
     };

@@ -132,6 +132,7 @@ impl Host {
                 }
             };
 
+            // Each refused request wakes this loop, so its rate needs a limit.
             sleep(SETTLE_INTERVAL_MIN).await;
             let patience = if has_remains {
                 SETTLE_INTERVAL_MAX
@@ -167,6 +168,7 @@ impl Host {
         operation: StoreOperation,
     ) -> BoxFuture<'static, Answer> {
         let host = || Arc::clone(self);
+        // Both ends of a move answer these while they do not serve.
         if let StoreOperation::Copy(request) = operation {
             return host()
                 .answer(request)

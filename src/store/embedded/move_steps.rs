@@ -73,7 +73,7 @@ impl FileWorker {
             source,
         })?;
         tracing::warn!(
-                    to = %to.display(),
+            to = %to.display(),
             "a former message store was set aside for the one that arrives; `switchboard messages save --data-dir` \
              rescues its messages"
         );

@@ -123,7 +123,10 @@ async fn answer_before_stop(
     let answer = tokio::select! {
         biased;
         answer = answer => answer,
-        () = end => Err(StoreError::Unknown(String::from("the message store has stopped before its disk answered"))),
+        () = end => {
+            let why = "the message store has stopped before its disk answered";
+            Err(StoreError::Unknown(why.to_owned()))
+        }
     };
 
     match answer {

@@ -167,13 +167,13 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
         ReadFrom::Last(0) => return Ok(page),
         ReadFrom::Last(count) if u64::from(count) >= head.count => 0,
         // Offsets have holes where an era began.
-        ReadFrom::Last(count) => match messages(table, head, 0)?
-            .nth_back(count as usize - 1)
-            .transpose()?
-        {
-            Some((_, value)) => decode::<Entry>(value.value())?.link.position.offset,
-            None => 0,
-        },
+        ReadFrom::Last(count) => {
+            let first = messages(table, head, 0)?.nth_back(count as usize - 1);
+            match first.transpose()? {
+                Some((_, value)) => decode::<Entry>(value.value())?.link.position.offset,
+                None => 0,
+            }
+        }
     };
 
     let mut bytes = 0;
@@ -182,6 +182,7 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
         bytes += entry.body.len();
         let fits = bytes <= read.bytes_max as usize
             && bytes + page.entries.len() * ENTRY_OVERHEAD <= PAGE_BYTES_MAX;
+        // The first message is always taken, or a reader could never get past a large one.
         if !fits && !page.entries.is_empty() {
             break;
         }
@@ -208,6 +209,7 @@ impl StreamWriter<'_> {
         let name = head_key(&stream.key);
         let stored = get::<Head>(&self.records.table, &name)?;
 
+        // A repeated push needs no room, so even a full store answers it.
         if let (Some(head), Some(key)) = (&stored, key)
             && let Some(first) =
                 get::<KeyRecord>(&self.records.table, &idempotency_key(head.number, &key.id))?
@@ -225,6 +227,8 @@ impl StreamWriter<'_> {
         let fits = self
             .room
             .for_message_of(app, self.records.state, self.records.ledger, size);
+        // A full store still takes a message that replaces older ones, or that an account makes
+        // room for.
         let mut payer = None;
         if let Err(full) = fits
             && !self.is_replacement(stored.as_ref(), append)?
@@ -248,6 +252,7 @@ impl StreamWriter<'_> {
 
         let bytes_before = self.records.state.bytes;
         let mut head = self.accessed(stored, stream.retention);
+        // Account 0 is unknown, and does not replace a known one.
         if *account != 0 {
             head.extra.account = *account;
         }
@@ -298,6 +303,7 @@ impl StreamWriter<'_> {
         let size = body + MESSAGE_BYTES + key;
         let mut freed = 0;
 
+        // A dry run of `trim` on the stream with the new message.
         let mut after = Head {
             count: head.count + 1,
             bytes: head.bytes + body,
@@ -335,14 +341,12 @@ impl StreamWriter<'_> {
         let expires_ms = self.now_ms + ms(key.memory_s);
         let bytes_before = self.records.state.bytes;
 
-        self.records.put(
-            &record,
-            &encode(&KeyRecord {
-                digest: key.digest,
-                link,
-                expires_ms,
-            }),
-        )?;
+        let value = KeyRecord {
+            digest: key.digest,
+            link,
+            expires_ms,
+        };
+        self.records.put(&record, &encode(&value))?;
         self.records.put(&due_key(expires_ms, &record), name)?;
         head.extra.key_bytes += self.records.state.bytes.saturating_sub(bytes_before);
         Ok(())
@@ -351,6 +355,7 @@ impl StreamWriter<'_> {
     pub(super) fn read(&mut self, read: &Read) -> Result<Result<Page, StoreError>, Error> {
         let name = head_key(&read.stream.key);
         let stored = get::<Head>(&self.records.table, &name)?;
+        // The first read creates a head, which needs room, so that its position stays valid.
         if stored.is_none() {
             match self.room.for_head(self.records.state, self.records.ledger) {
                 Ok(None) => {}
@@ -379,6 +384,7 @@ impl StreamWriter<'_> {
         };
         let mut head = self.accessed(Some(stored), life);
 
+        // Messages beyond the limits go first, because they do not count as deleted.
         self.trim(&mut head, stream.retention, u64::MAX)?;
         let deleted = self.trim(&mut head, NOTHING, u64::MAX)?;
         self.save(&name, &mut head)?;
@@ -416,12 +422,15 @@ impl StreamWriter<'_> {
         let record = &due[DUE_PREFIX..];
         let bytes_before = self.records.state.bytes;
         self.records.remove(due)?;
+
+        // An expired key may have been used again, and then has a later expiry.
         if get::<KeyRecord>(&self.records.table, record)?
             .is_some_and(|key| key.expires_ms <= self.now_ms)
         {
             self.records.remove(record)?;
         }
 
+        // A stream that was created anew has another number, and was never charged for this key.
         let head = get::<Head>(&self.records.table, name)?;
         if let Some(mut head) =
             head.filter(|head| record.starts_with(&idempotency_key(head.number, "")))

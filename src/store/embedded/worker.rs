@@ -165,6 +165,7 @@ impl FileWorker {
             }
             Err(error) => {
                 let error = self.note_failure(error.into());
+                // A commit that has failed may still have reached the disk.
                 fail_all(jobs, &StoreError::Unknown(error.to_string()));
                 // Closing a damaged file may panic again.
                 let _ = catch_unwind(AssertUnwindSafe(|| drop(file)));
@@ -212,7 +213,12 @@ impl FileWorker {
 
         let dir = self.settings.dir.display();
         let bytes = file.state.bytes;
-        tracing::info!(%dir, bytes, took_ms = clock::millis(began.elapsed()), "the message store is open");
+        tracing::info!(
+            %dir,
+            bytes,
+            took_ms = clock::millis(began.elapsed()),
+            "the message store is open"
+        );
         self.sizes = SizeSamples::new(bytes);
         Ok(file)
     }
@@ -220,7 +226,11 @@ impl FileWorker {
     fn note_failure(&mut self, error: FileError) -> EngineError {
         if self.failures.is_due() {
             let file = self.settings.dir.join(NAME);
-            tracing::error!(%error, file = %file.display(), "the message store can't use its file, and keeps trying");
+            tracing::error!(
+                %error,
+                file = %file.display(),
+                "the message store can't use its file, and keeps trying"
+            );
         }
 
         let failure = FileFailure {
@@ -290,6 +300,7 @@ fn serve(
             room,
             now_ms,
         };
+        // The sweep comes first, so the jobs can use the room that it frees.
         if sweeps {
             sweeps = writer.sweep(SWEEP_RECORDS)?;
         }
@@ -326,6 +337,7 @@ fn answer_reads(
         StoreOperation::Survey(query) => Ok(Some(StoreOutcome::Surveyed(survey(&table, query)?))),
         _ => Ok(None),
     };
+    // All reads precede the first answer, so that an error leaves every job in `jobs`.
     let outcomes = jobs
         .iter()
         .map(outcome)

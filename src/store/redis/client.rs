@@ -107,6 +107,7 @@ impl Client {
             if !(is_rerouted || (is_lost_read && has_time)) {
                 return Err(errors::of_call(&route.master.shown, &error));
             }
+            // The error has proved that the call did not run, so its outcome is not `Unknown`.
             if !has_time {
                 return Err(StoreError::Unavailable(about(
                     &route.master.shown,
@@ -131,10 +132,17 @@ impl Client {
 
     /// Prepares another try, if the error proves that the call did not run and that one may help.
     fn reroute(&self, route: &mut Route, session: &Session, error: &RedisError) -> bool {
-        match (error.code(), self) {
-            _ if errors::lacks_script(error) => route.lacks_script = true,
+        if errors::lacks_script(error) {
+            route.lacks_script = true;
+            return true;
+        }
+        if errors::is_failover(error) {
             // The Sentinels, or the name of the host, may lead to the new master.
-            _ if errors::is_failover(error) => session.connection.close(),
+            session.connection.close();
+            return true;
+        }
+
+        match (error.code(), self) {
             (Some("TRYAGAIN"), Self::Cluster(_)) => {}
             (Some(code @ ("MOVED" | "ASK")), Self::Cluster(cluster)) => {
                 let target = error

@@ -63,6 +63,7 @@ impl Session {
         is_cluster: bool,
         former: &Observation,
     ) -> Result<Self, ConnectError> {
+        // This refuses a server of the wrong kind, and one that is still loading.
         info.run_id(is_cluster)?;
 
         let status = Lock::new(ServerStatus {
@@ -202,6 +203,7 @@ impl Session {
                     Err(coded(UNCONFIRMED, "the server is a replica now"))
                 }
             }
+            // The same process has been demoted.
             _ if server.starts_with(self.run_id()) && !info.is_master() => {
                 Err(coded(DEPOSED, "this server is a replica"))
             }

@@ -106,16 +106,17 @@ impl State {
         };
 
         let free = memory.free().saturating_sub(self.pending + bytes);
-        let is_reserved = |own| free < memory.max / RESERVED_PART && own > memory.max / SMALL_PART;
-        match own.bytes + own.pending {
-            own if own <= free.saturating_mul(FACTOR) && !is_reserved(own) => Share::Free,
-            // A small app gets positions also from a server that others have filled.
-            own if own <= memory.max / OVERDRAFT_PART
-                || own <= free.saturating_mul(OVERDRAFT_FACTOR) =>
-            {
-                Share::Used
-            }
-            _ => Share::Exceeded,
+        let size = own.bytes + own.pending;
+        let is_reserved = free < memory.max / RESERVED_PART && size > memory.max / SMALL_PART;
+        if size <= free.saturating_mul(FACTOR) && !is_reserved {
+            return Share::Free;
+        }
+
+        // A small app gets positions also from a server that others have filled.
+        if size <= memory.max / OVERDRAFT_PART || size <= free.saturating_mul(OVERDRAFT_FACTOR) {
+            Share::Used
+        } else {
+            Share::Exceeded
         }
     }
 }
@@ -131,10 +132,11 @@ impl Shares {
         let mut state = self.0.lock();
         let app = (is_shared && state.memory.is_some()).then_some(app);
         let share = app.map_or(Share::Free, |app| state.share(app, bytes, state.memory));
-        let is_overfull = state
-            .memory
-            .is_some_and(|it| it.used + state.pending > it.max + it.max / OVERDRAFT_PART);
+        let is_overfull = state.memory.is_some_and(|Memory { used, max, .. }| {
+            used + state.pending > max + max / OVERDRAFT_PART
+        });
 
+        // Beyond its share, an app only replaces messages, so nothing is reserved for it.
         let pending = if share == Share::Free { bytes } else { 0 };
         state.pending += pending;
         if let Some(app) = app {
@@ -158,7 +160,10 @@ impl Shares {
 
     /// Ids of the apps whose share takes no further message, or not the largest that it refused.
     pub(super) fn full_apps(&self, rules: &MessageRules, memory: Option<Memory>) -> Vec<String> {
-        let Some(store) = rules.store().filter(|_| is_shared(rules)) else {
+        if !is_shared(rules) {
+            return Vec::new();
+        }
+        let Some(store) = rules.store() else {
             return Vec::new();
         };
 
@@ -196,6 +201,8 @@ impl Shares {
         }
         state.apps.retain(|app, own| {
             let measured = sizes.get(&**app).copied().unwrap_or(0);
+            // The estimate may exceed the measured size only by growth that the walk can have
+            // missed.
             own.bytes = own
                 .bytes
                 .clamp(measured, measured + own.recent[0] + own.recent[1]);
@@ -215,7 +222,9 @@ impl Reservation<'_> {
         });
         state.memory = memory.or(grown);
 
-        if let Some(app) = self.app.filter(|_| growth != 0) {
+        if let Some(app) = self.app
+            && growth != 0
+        {
             let own = state.apps.entry(app.to_owned()).or_default();
             own.bytes = own.bytes.saturating_add_signed(growth);
             own.recent[0] = own.recent[0].saturating_add_signed(growth);

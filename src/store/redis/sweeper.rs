@@ -186,14 +186,21 @@ impl<S: RuleSource> Sweeper<S> {
 
         self.count("failed");
         if self.failure_warnings.is_due() {
-            tracing::warn!(%why, "the leader can't remove messages beyond their limits, or of removed apps");
+            tracing::warn!(
+                %why,
+                "the leader can't remove messages beyond their limits, or of removed apps"
+            );
         }
         Deadline::after(FAILURE_PAUSE).passed().await;
     }
 
     fn count(&self, result: &'static str) {
-        counter!("switchboard_store_sweeps_total", "process" => Arc::clone(&self.process), "result" => result)
-            .increment(1);
+        counter!(
+            "switchboard_store_sweeps_total",
+            "process" => Arc::clone(&self.process),
+            "result" => result
+        )
+        .increment(1);
     }
 
     async fn turn(&mut self) -> Result<(), StoreError> {
