@@ -226,6 +226,7 @@ impl Gatherer {
         match lane.enter(&item, send) {
             Entry::Alone(place) => Route::Alone(place),
             Entry::InBatch(request, route) => {
+                // Each caller drives the shared request until its own result has come.
                 let route = match select(request, route).await {
                     Either::Left(((), route)) => route.await,
                     Either::Right((route, _)) => route,
@@ -286,7 +287,11 @@ impl Batch {
     /// Adds a member and returns the request, or else gives the member back.
     fn admit(&mut self, member: Member) -> Result<Shared<BoxFuture<'static, ()>>, Member> {
         let bytes = self.bytes + member.json.len();
-        let Some(request) = self.request.upgrade().filter(|_| bytes <= BATCH_BYTES_MAX) else {
+        if bytes > BATCH_BYTES_MAX {
+            return Err(member);
+        }
+        // The request is gone once all its callers are.
+        let Some(request) = self.request.upgrade() else {
             return Err(member);
         };
 
@@ -360,6 +365,7 @@ impl Lane {
         let place = Place(permit.ok().and_then(Result::ok));
 
         let mut members = Vec::new();
+        // From here on, pushes begin the next batch.
         waiting.close();
         while waiting.recv_many(&mut members, ITEMS_MAX).await > 0 {}
         members.retain(|member| !member.caller.is_closed());

@@ -23,7 +23,7 @@ use switchboard_wire::http::{
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// SessionOpener of one session after another.
+/// Opener of one session after another.
 #[derive(Debug)]
 pub(super) struct SessionOpener {
     client: Client,
@@ -154,6 +154,7 @@ impl Session {
         loop {
             sleep(jittered(pause)).await;
 
+            // The lease counts from before the request, so a slow answer can't prolong it.
             let sent = clock::now();
             match self.client.ask::<RenewAnswer>(&call).await {
                 Ok(answer) => {
