@@ -69,10 +69,8 @@ impl AuditRecord {
             ..
         } = &mut self;
 
-        for text in key
-            .iter_mut()
-            .chain([from, process, action, target, request_id])
-        {
+        let texts = [from, process, action, target, request_id];
+        for text in key.iter_mut().chain(texts) {
             if !is_within_limits(text) {
                 let visible: String = text
                     .chars()
@@ -154,18 +152,24 @@ impl AuditRecords {
 
     /// Record that has to leave after an app has added one.
     fn surplus(&self, app: &str, all_max: usize) -> Option<AuditPosition> {
-        let loser = match self.by_app.get(app) {
-            Some(own) if own.len() > AUDIT_RECORDS_MAX => own,
-            _ if self.len() <= all_max => return None,
-            // Without shares the oldest record of any app leaves.
-            _ if all_max == AUDIT_RECORDS_MAX => return self.first(),
-            _ => self
-                .by_app
-                .values()
-                .rev()
-                .max_by_key(|positions| positions.len())?,
-        };
-        loser.get_min().copied()
+        if let Some(own) = self.by_app.get(app)
+            && own.len() > AUDIT_RECORDS_MAX
+        {
+            return own.get_min().copied();
+        }
+        if self.len() <= all_max {
+            return None;
+        }
+
+        // Without shares the oldest record of any app leaves.
+        if all_max == AUDIT_RECORDS_MAX {
+            return self.first();
+        }
+
+        // `max_by_key` returns the last of equals, which in reverse is the first app by id.
+        let apps = self.by_app.values().rev();
+        let largest = apps.max_by_key(|positions| positions.len())?;
+        largest.get_min().copied()
     }
 
     fn first(&self) -> Option<AuditPosition> {

@@ -75,6 +75,8 @@ impl Directory {
             return Err(Invalid::User);
         }
         check_text(ban.reason.as_ref())?;
+
+        // A ban that replaces another one needs no room.
         if !self.has_room(self.bans.count_in_app_of(user), self.bans.len(), BANS_MAX)
             && self.bans.get(user).is_none()
         {
@@ -108,6 +110,7 @@ impl Directory {
 
     /// User of a live or waiting connection.
     fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
+        // The pages also hold the connections of ended sessions, until they are reclaimed.
         self.sessions.get(&id.epoch)?;
 
         if let Some(connection) = self.pages.get(id) {

@@ -33,6 +33,7 @@ impl Directory {
             if incumbent.epoch != *session || !self.sessions.contains_key(session) {
                 return Err(DrainRefused::Fenced);
             }
+            // The drain of an operator has no session, and has to outlast this process.
             if let Some(former) = self.drains.get(gateway)
                 && former.session.is_none()
             {
@@ -69,10 +70,8 @@ impl Directory {
 
     /// Removes the drain that the process of an ended session had set for itself.
     pub(super) fn end_drain(&mut self, gateway: &Arc<str>, epoch: Epoch) {
-        if self
-            .drains
-            .get(gateway)
-            .is_some_and(|mark| mark.session == Some(epoch))
+        if let Some(mark) = self.drains.get(gateway)
+            && mark.session == Some(epoch)
         {
             self.drains.remove(gateway);
         }

@@ -172,6 +172,7 @@ impl NameSet {
         let root = Arc::make_mut(&mut self.root);
         let result = root.edit(&choose, change);
 
+        // The tree grows and shrinks only at its root, so all leaves have the same depth.
         if let Some(upper) = root.split() {
             let lower = Arc::new(std::mem::take(root));
             *root = Node {
@@ -190,6 +191,7 @@ impl NameSet {
         let (leaf, mut next) = self.leaf_of(first);
         let offset = find(leaf, first).map_or_else(|offset| offset, |place| place.start);
 
+        // Leaves have no links, so each further one is found from the root, by its bound.
         let later = std::iter::from_fn(move || {
             let (leaf, next_bound) = self.leaf_of(next?);
             next = next_bound;
@@ -208,6 +210,7 @@ impl NameSet {
         let mut next = None;
         while !node.children.is_empty() {
             let index = node.child_for(pair);
+            // The deepest level with a right neighbour has the nearest bound.
             if let Some((offset, _)) = node.children.get(index + 1) {
                 next = Some(node.bound(*offset));
             }
@@ -264,6 +267,7 @@ impl Node {
                 .map(|byte| usize::from(*byte)),
         );
 
+        // The first bound is never above the pair, so the count of the others is the index.
         self.children[1..].partition_point(|(offset, _)| self.bound(*offset) <= pair)
     }
 
@@ -346,9 +350,11 @@ impl Node {
             return None;
         }
 
+        // The cut is at the middle of the bytes, because names differ in length.
         let index = places
             .partition_point(|place| place.end <= self.block.len() / 2)
             .clamp(min, places.len() - min);
+        // A leaf has records, but no children to divide.
         let children = self.children.split_off(index.min(self.children.len()));
         let mut upper = Self {
             block: self.block.split_off(places[index].start),

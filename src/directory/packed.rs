@@ -100,6 +100,7 @@ impl<'a> PackedConnection<'a> {
             put_text(out, &connection.device);
         }
 
+        // A time may be before the base. Zigzag keeps the wrapped difference short.
         let granted = connection.granted.wrapping_sub(base.granted);
         let connected_at = connection
             .connected_at_ms
@@ -111,6 +112,7 @@ impl<'a> PackedConnection<'a> {
             put_varint(out, u64::from(connection.meta_version));
         }
         put_remote(out, remote);
+        // The metadata needs no length, because the page knows where the record ends.
         out.extend(connection.meta.as_deref().unwrap_or_default().as_bytes());
     }
 

@@ -102,6 +102,7 @@ impl Page {
     ) -> impl Iterator<Item = (ConnectionId, PackedConnection<'a>)> {
         let mut left = self.present;
         (0..self.len()).map(move |rank| {
+            // Each record belongs to the lowest bit that is still set.
             let low = left.trailing_zeros() as u8;
             left &= left - 1;
             (
@@ -137,6 +138,7 @@ impl Page {
         let rank = self.rank(low);
         self.set_record(rank, self.start(rank)..self.end(rank), &[]);
 
+        // The offsets are found by the number of set bits, so the bit is cleared last.
         let field = self.end_field(rank);
         replace(&mut self.bytes, field..field + END_BYTES, &[]);
         self.present &= !(1 << low);

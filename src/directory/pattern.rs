@@ -35,12 +35,14 @@ impl Pattern {
 
     /// Whether the pattern matches all of `text`. Matching is case-sensitive.
     pub fn fits(&self, text: &str) -> bool {
+        // The text before the first star and after the last one is anchored.
         let mut parts = self.0.split(WILDCARD);
         let first = parts.next().unwrap_or_default();
         let Some(mut rest) = text.strip_prefix(first) else {
             return false;
         };
         let Some(last) = parts.next_back() else {
+            // A pattern without a star matches only itself.
             return rest.is_empty();
         };
 
@@ -56,6 +58,7 @@ impl Pattern {
 
     /// Whether the pattern matches every text that begins with `prefix`.
     pub fn fits_all_after(&self, prefix: &str) -> bool {
+        // The final star also matches whatever is appended to the prefix.
         self.0.ends_with(WILDCARD) && self.fits(prefix)
     }
 
@@ -74,6 +77,8 @@ impl fmt::Display for Pattern {
             match c {
                 WILDCARD => f.write_str("*")?,
                 '*' => f.write_str(r"\*")?,
+                // A single backslash would escape a following star or backslash. At the end, it
+                // would do so with text that is appended.
                 '\\' if matches!(rest.peek(), None | Some(&('\\' | '*' | WILDCARD))) => {
                     f.write_str(r"\\")?
                 }
@@ -86,25 +91,30 @@ impl fmt::Display for Pattern {
 
 /// Escapes stars and backslashes, so that a pattern takes them literally.
 pub fn escape(text: &str) -> String {
+    // Backslashes come first, or those that escape the stars would be doubled.
     text.replace('\\', r"\\").replace('*', r"\*")
 }
 
+/// Appends `text` in the stored form: stars become [`WILDCARD`], and escapes are resolved.
 fn push_pattern(pattern: &mut String, text: &str) {
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {
         match c {
             '*' => pattern.push(WILDCARD),
-            '\\' => push_literal(
-                pattern,
-                rest.next_if(|next| matches!(next, '*' | '\\')).unwrap_or(c),
-            ),
+            '\\' => {
+                // Only a star or a backslash can be escaped. Any other backslash is a literal.
+                let escaped = rest.next_if(|next| matches!(next, '*' | '\\'));
+                push_literal(pattern, escaped.unwrap_or('\\'));
+            }
             c => push_literal(pattern, c),
         }
     }
 }
 
+/// Appends a character that is no wildcard.
 fn push_literal(pattern: &mut String, c: char) {
-    // The substitute matches no name either. So a value can't add a wildcard.
+    // A NUL in the input must not become a wildcard. It is stored as another control character,
+    // which no name contains either.
     pattern.push(if c == WILDCARD { '\u{1}' } else { c });
 }
 

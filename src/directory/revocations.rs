@@ -87,14 +87,11 @@ impl Directory {
         }
 
         let former = self.revocations.get(user).map(|revoked| revoked.revocation);
-        if former.is_none()
-            && !self.has_room(
-                self.revocations.count_in_app_of(user),
-                self.revocations.len(),
-                REVOCATIONS_MAX,
-            )
-        {
-            return Err(RevocationRefused::TooMany);
+        if former.is_none() {
+            let in_app = self.revocations.count_in_app_of(user);
+            if !self.has_room(in_app, self.revocations.len(), REVOCATIONS_MAX) {
+                return Err(RevocationRefused::TooMany);
+            }
         }
 
         let former = former.unwrap_or(revocation);

@@ -130,6 +130,7 @@ impl BatchWindow {
             seq if seq < oldest || self.done.is_empty() => {
                 Some(Err(BatchRefused::TooOld { oldest }))
             }
+            // A repeated batch gets its first outcome, and is not applied again.
             seq => Some(Ok(self.done[(seq - oldest) as usize].clone())),
         }
     }

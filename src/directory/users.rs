@@ -110,6 +110,7 @@ impl UserIndex {
         pages: &Pages,
     ) -> Option<ConnectionsOfUser<'_>> {
         let tagged = tagged(self.shard(hash), hash);
+        // The marker may be that of another user with the same tag.
         if tagged.last() == Some(&Slot::many(hash))
             && let Some(many) = self.many.get(user)
         {
@@ -119,6 +120,7 @@ impl UserIndex {
         let mut found =
             locations_of(tagged, user, pages).map(|location| (pages.id_at(location), location));
         let first = found.next()?;
+        // A single connection needs no allocation.
         let Some(second) = found.next() else {
             return Some(ConnectionsOfUser::One(first));
         };
@@ -133,6 +135,7 @@ impl UserIndex {
         let shard = shard_mut(&mut self.rows, hash);
         let others = tagged(shard, hash);
         if others.is_empty() {
+            // No slot has this tag, so the user is new, and the page need not be read.
             self.count += 1;
         } else {
             let user = pages.at(location).user;
@@ -146,6 +149,7 @@ impl UserIndex {
 
             let of_user: Vec<Location> = locations_of(others, user, pages).collect();
             if of_user.len() == FEW {
+                // One marker replaces the slots of the user, which keeps searches short.
                 let mut many = ConnectionSet::default();
                 many.insert(location, pages);
                 for location in of_user {
@@ -159,7 +163,9 @@ impl UserIndex {
                 self.in_many += FEW + 1;
                 return;
             }
-            self.count += usize::from(of_user.is_empty());
+            if of_user.is_empty() {
+                self.count += 1;
+            }
         }
 
         insert_slot(shard, Slot::at(hash, location));
@@ -176,7 +182,9 @@ impl UserIndex {
                 || locations_of(others, pages.at(location).user, pages)
                     .next()
                     .is_none();
-            self.count -= usize::from(is_last);
+            if is_last {
+                self.count -= 1;
+            }
 
             if shard.is_empty() {
                 // Frees the empty shard. Small blocks all over the memory would keep the allocator
@@ -194,6 +202,7 @@ impl UserIndex {
         many.remove(location, pages);
         self.in_many -= 1;
 
+        // The gap to `FEW` keeps a user at the limit from changing forms with each connection.
         if many.len() < FEW / 2 {
             let locations: Vec<Location> = many.ids().filter_map(|id| pages.location(id)).collect();
             self.many.remove(user);
@@ -224,12 +233,8 @@ impl UserIndex {
         let mut slots = 0;
         let mut in_many = 0;
         let mut markers = 0;
-        for shard in self
-            .rows
-            .iter()
-            .flatten()
-            .flat_map(|row| row.iter().flatten())
-        {
+        let rows = self.rows.iter().flatten();
+        for shard in rows.flat_map(|row| row.iter().flatten()) {
             slots += shard.len();
             if !shard.is_sorted() {
                 return Err(format!("a shard of the index is not in order: {shard:?}"));
@@ -329,6 +334,7 @@ fn first_from(shard: &[Slot], slot: Slot) -> usize {
     at
 }
 
+/// Expected index of a slot: its upper 32 bits, as a fraction, times the length of the shard.
 fn guess(shard: &[Slot], slot: Slot) -> usize {
     (((slot.0 >> 32) * shard.len() as u64) >> 32) as usize
 }

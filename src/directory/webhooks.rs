@@ -216,12 +216,10 @@ impl Directory {
         }
 
         // A repeated request gets the webhook that its first copy has registered.
-        if let Some((id, _)) = self
-            .webhooks
-            .iter()
-            .find(|(_, known)| known.webhook.key == webhook.key)
-        {
-            return Ok(*id);
+        for (id, known) in &self.webhooks {
+            if known.webhook.key == webhook.key {
+                return Ok(*id);
+            }
         }
 
         let own = self
@@ -232,6 +230,7 @@ impl Directory {
         if !self.has_room(own, self.webhooks.len(), WEBHOOKS_MAX) {
             return Err(WebhookRefused::TooMany);
         }
+        // The revision is the id of the webhook, so an entry can register only one.
         if self.webhooks.contains_key(&self.revision) {
             return Err(WebhookRefused::NotAlone);
         }
@@ -256,6 +255,7 @@ impl Directory {
         offline_after_ms: u32,
     ) -> Result<Revision, WebhookRefused> {
         let id = self.put_webhook(webhook)?;
+        // An older id answers a repeated request, which changes nothing.
         if id == self.revision && offline_after_ms > 0 {
             self.offline_delays
                 .insert(id, offline_after_ms.min(OFFLINE_AFTER_MS_MAX));
@@ -354,6 +354,7 @@ pub(super) fn record_report(
         return false;
     }
 
+    // A repeated report brings letters that are stored already.
     let new_letters = letters.iter().filter(|letter| letter.number > before.dead);
     known.extend(new_letters.cloned());
     trim_letters(known);
