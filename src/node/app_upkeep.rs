@@ -284,7 +284,11 @@ impl AppUpkeep {
                 tracing::info!(app = %app.id, revision, "an app is stored")
             }
             AppCommand::Remove(app) => {
-                tracing::info!(%app, revision, "a fixed app is removed: --apps-file does not have it");
+                tracing::info!(
+                    %app,
+                    revision,
+                    "a fixed app is removed: --apps-file does not have it"
+                );
             }
             _ => {}
         }

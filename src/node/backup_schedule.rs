@@ -111,7 +111,10 @@ impl BackupTask {
     ) -> Self {
         gauge!("switchboard_backup_interval_seconds", "process" => Arc::clone(process))
             .set(schedule.every.as_secs_f64());
-        let last_success = gauge!("switchboard_backup_last_success_timestamp_seconds", "process" => Arc::clone(process));
+        let last_success = gauge!(
+            "switchboard_backup_last_success_timestamp_seconds",
+            "process" => Arc::clone(process)
+        );
         let failures =
             counter!("switchboard_backup_failures_total", "process" => Arc::clone(process));
 

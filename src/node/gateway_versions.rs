@@ -52,7 +52,10 @@ const FEATURES: [Feature; 5] = [
     Feature {
         name: "message rules",
         since: STORED_MESSAGES,
-        is_used_by: |command| matches!(command, Command::Rule(RuleCommand::Put { rule, .. }) if !rule.is_preset),
+        is_used_by: |command| match command {
+            Command::Rule(RuleCommand::Put { rule, .. }) => !rule.is_preset,
+            _ => false,
+        },
         // Nobody has asked for the rule of `dev`, so it locks out no gateway.
         is_in_use: |directory| {
             directory
@@ -116,6 +119,7 @@ impl GatewayVersions {
         let used = FEATURES
             .iter()
             .find(|feature| (feature.is_used_by)(&command));
+        // While this feature or a newer one is in use, earlier gateways are locked out already.
         let Some(feature) = used.filter(|feature| self.missing(feature.since - 1).is_none()) else {
             return self.proposals.propose(command).await;
         };
@@ -221,6 +225,7 @@ impl GatewayVersions {
             directory.session(epoch)?.session.addresses.peer.as_ref()?;
 
             let mut versions = self.by_session.lock();
+            // The map grows only here, so this is the time to forget ended sessions.
             if versions.insert(epoch, version).is_none() {
                 versions.retain(|epoch, _| directory.session(*epoch).is_some());
             }

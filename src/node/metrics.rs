@@ -25,8 +25,12 @@ pub(super) struct OpMetrics {
 impl OpMetrics {
     pub(super) fn new(process: &Arc<str>) -> Self {
         let counter = |op: &'static str, result: &'static str| {
-            metrics::counter!("switchboard_ops_total",
-                "process" => Arc::clone(process), "op" => op, "result" => result)
+            metrics::counter!(
+                "switchboard_ops_total",
+                "process" => Arc::clone(process),
+                "op" => op,
+                "result" => result
+            )
         };
 
         Self {
@@ -40,7 +44,10 @@ impl OpMetrics {
             meta_refused: counter("meta", "refused"),
             topics_ok: counter("topics", "ok"),
             topics_refused: counter("topics", "refused"),
-            takeovers: metrics::counter!("switchboard_takeovers_total", "process" => Arc::clone(process)),
+            takeovers: metrics::counter!(
+                "switchboard_takeovers_total",
+                "process" => Arc::clone(process)
+            ),
             fenced: counter("batch", "refused"),
         }
     }

@@ -171,11 +171,16 @@ impl StoreMover {
 
     /// Embedded store, if it is not at this destination.
     pub(crate) fn misplaced(&self, destination: Destination) -> Option<StoreChoice> {
-        self.view.store_choice().filter(|store| match destination {
-            _ if store.is_external => false,
+        let store = self.view.store_choice()?;
+        if store.is_external {
+            return None;
+        }
+
+        let is_misplaced = match destination {
             Destination::Node(node) => store.node != node,
             Destination::AwayFrom(node) => store.node == node,
-        })
+        };
+        is_misplaced.then_some(store)
     }
 
     /// Begins a move unless one runs, and waits for it. The caller finds out by [`Self::misplaced`]
@@ -208,6 +213,7 @@ impl StoreMover {
         });
 
         let mut jobs = self.job.subscribe();
+        // After a timeout the move goes on, and the caller asks again.
         let _ = Deadline::after(within)
             .limit(jobs.wait_for(|job| !matches!(job, Job::Running(..))))
             .await;
@@ -221,10 +227,14 @@ impl StoreMover {
             }
             false
         });
-        let Some(mut failed) = failed.filter(|_| self.misplaced(destination) == Some(former))
-        else {
+        let Some(mut failed) = failed else {
             return Ok(());
         };
+
+        // The failure is obsolete if the store has changed meanwhile.
+        if self.misplaced(destination) != Some(former) {
+            return Ok(());
+        }
 
         // Another caller may have begun the move.
         failed.is_store_alive |= allowed == Loss::Never;
@@ -288,6 +298,7 @@ impl StoreMover {
                 Destination::AwayFrom(_) => self.chooser.fittest_first(),
             };
             targets.retain(|node| *node != former.node);
+            // Each attempt takes the next target. With few nodes, one gets several attempts.
             let Some(to) = targets.iter().cycle().nth(attempt) else {
                 break;
             };
@@ -321,6 +332,7 @@ impl StoreMover {
                 continue;
             }
 
+            // With the same id, the request only reports the progress of the running copy.
             let answer = self
                 .store
                 .copy(CopyRequest::Begin { id, to: Some(to) })
@@ -334,6 +346,7 @@ impl StoreMover {
                 Ok(state) => {
                     if matches!(state, CopyState::HandedOver { .. }) {
                         self.record_handover().await;
+                        // The time of the recording is no silence of the store.
                         contact.heard = Instant::now();
                     }
                     if state != latest {
@@ -397,6 +410,7 @@ impl StoreMover {
         };
 
         if !self.chooser.is_member(node) {
+            // The target has left the cluster. If this request fails, the next look repeats it.
             let _ = self.store.copy(CopyRequest::TakeBack { from: node }).await;
             return;
         }

@@ -276,7 +276,11 @@ async fn propose_removal(proposals: &Proposals, command: Command) -> bool {
         )) => true,
         Ok((_, other)) => unreachable!("ending it has an outcome of its own, not {other:?}"),
         Err(error) => {
-            tracing::debug!(?command, %error, "an expired entry could not be removed; it is tried again");
+            tracing::debug!(
+                ?command,
+                %error,
+                "an expired entry could not be removed; it is tried again"
+            );
             false
         }
     }

@@ -52,7 +52,7 @@ impl Topics {
 }
 
 /// Lists topics with the most gateways first, then by name, and then the other topics in
-/// `ask.also`. Beside the copy, memory holds only as many topics as were requested.
+/// `request.also`. Beside the copy, memory holds only as many topics as were requested.
 fn top_topics(frozen: &Directory, request: &TopicsRequest) -> AtRevision<Vec<Topic>> {
     let candidates = frozen
         .topics(&request.prefix)

@@ -154,15 +154,14 @@ impl WatchHub {
             drop(held);
 
             self.interests.route(&change, &events);
-            if events
-                .iter()
-                .any(|event| matches!(event, Event::ReleaseAsked { .. }))
-            {
+            let asks_release = |event: &Event| matches!(event, Event::ReleaseAsked { .. });
+            if events.iter().any(asks_release) {
                 self.release
                     .send_modify(|oldest| *oldest = oldest.or(Some(revision)));
             }
         }
 
+        // The position moves last, so that a watcher who sees it finds the change.
         self.advance(revision);
     }
 
@@ -183,6 +182,7 @@ impl WatchHub {
 
             held.unsettled
                 .pop_front_if(|front| Arc::ptr_eq(front, &change));
+            // The end of a session holds a copy of the state or a long list, which is slow to free.
             if !change.ends.is_empty() || freed > FREED_AT_ONCE {
                 later.push(change);
             }
@@ -294,6 +294,7 @@ impl WatchHub {
     /// Revision up to which the changes under the id of an app belong to a removed app; 0 if none
     /// of these is retained.
     pub(crate) fn start_of(&self, app: Option<&str>) -> Revision {
+        // The default app is never removed, and needs no lock.
         app.map_or(0, |_| self.held().start_of(app))
     }
 
@@ -337,6 +338,7 @@ impl WatchHub {
     /// Waits until the changes up to `revision` are published and indexed.
     pub(crate) async fn settled(&self, revision: Revision) {
         self.reached(revision).await;
+        // The sender lives as long as this hub.
         let _ = self
             .unsettled
             .subscribe()
@@ -370,7 +372,10 @@ impl WatchHub {
             if let Err(error) = self.settle_all().await {
                 // Without a panic, the node is ending.
                 if error.is_panic() {
-                    tracing::error!(%error, "the connections of an ended session could not be listed; histories stop working");
+                    tracing::error!(
+                        %error,
+                        "the connections of an ended session could not be listed; histories stop working"
+                    );
                 }
                 return;
             }
@@ -386,6 +391,7 @@ impl WatchHub {
 
             for end in &change.ends {
                 let listed = end.closed_connections().await?;
+                // Applying needs the same lock, so it is held for one slice at a time.
                 for from in (0..listed.connections()).step_by(SLICE) {
                     let rows = from..listed.connections().min(from + SLICE);
                     if !self.held().index_rows(&change, end.event, rows) {
@@ -420,6 +426,7 @@ impl WatchHub {
                 .collect(),
         });
 
+        // The size of the lists was an estimate so far. The real one may exceed the retention.
         if let Some(at) = held.position(change.revision) {
             held.recount(at);
         }
@@ -544,6 +551,7 @@ impl RetainedChanges {
     }
 
     fn last_close(&self, user: &str) -> Option<u64> {
+        // The index does not have the connections of sessions that have just ended.
         let in_end = |change: &&Arc<Change>| change.ends.iter().any(|end| end.closed_one_of(user));
         let unsettled = self
             .unsettled
@@ -553,6 +561,7 @@ impl RetainedChanges {
             .map(|change| change.revision);
 
         let revision = self.by_user.closed(user).max(unsettled)?;
+        // An earlier close is that of a user in a removed app with the same id.
         if revision <= self.start_of(scope::app_of(user)) {
             return None;
         }

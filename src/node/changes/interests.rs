@@ -147,6 +147,7 @@ impl Interests {
                 wanted.extend(of_all_topics.iter().map(|id| (*id, position)));
             }
 
+            // Names with the same hash only give a watcher more than it asked for.
             let name = topic.as_ref().or_else(|| event.user());
             let hash = self.hashing.hash_one(name.map_or("", |name| name));
             let keepers = by_name
@@ -155,6 +156,8 @@ impl Interests {
             let of_gateway = by_gateway.get(gateway).into_iter().flatten();
             wanted.extend(of_gateway.chain(keepers).map(|id| (*id, position)));
         }
+
+        // A watcher may want an event for several reasons, and gets it once, in order.
         wanted.sort_unstable();
         wanted.dedup();
 
@@ -168,6 +171,7 @@ impl Interests {
                     .map(|(_, position)| events[*position].clone())
                     .collect()
             };
+            // A watcher that wants all events gets the shared frame.
             inbox.add(change, (of_watcher.len() < events.len()).then(part));
         }
     }
@@ -200,6 +204,7 @@ impl Inbox {
         self.events += routed.len();
         self.changes.push_back(routed);
 
+        // After an overflow, the watcher reads the retained changes up to this one.
         if self.events > INBOX_EVENTS_MAX.get() {
             self.from = change.revision;
             self.events = 0;
@@ -290,10 +295,8 @@ impl Interest {
     /// Keeps users or topics once less.
     pub(crate) fn forget(&mut self, names: &[Arc<str>]) {
         let by_name = &mut self.interests.routes.lock().by_name;
-        for hash in names
-            .iter()
-            .map(|name| self.interests.hashing.hash_one(&**name))
-        {
+        for name in names {
+            let hash = self.interests.hashing.hash_one(&**name);
             match self.kept.get_mut(&hash) {
                 Some(count @ 2..) => *count -= 1,
                 _ => {

@@ -116,10 +116,8 @@ impl EventIndex {
 
         // In a loop of their own, the reads of the buckets do not wait for each other.
         let mask = self.buckets.len() - 1;
-        for (number, step) in (number..)
-            .zip(self.steps.range_mut(from..))
-            .filter(|(_, step)| step.tag != 0)
-        {
+        let added = (number..).zip(self.steps.range_mut(from..));
+        for (number, step) in added.filter(|(_, step)| step.tag != 0) {
             let before = std::mem::replace(&mut self.buckets[step.tag as usize & mask], number);
             step.back = u32::try_from(number - before).unwrap_or(u32::MAX);
         }
@@ -181,6 +179,7 @@ impl EventIndex {
 
     /// Number and tag of the next step of a bucket.
     fn step(&self, walk: &mut Walk) -> Option<(u64, u64)> {
+        // A chain ends where it points to a step that was trimmed.
         let index = usize::try_from(walk.next.checked_sub(self.first)?).ok()?;
         let step = self.steps.get(index)?;
 

@@ -135,6 +135,7 @@ impl Feeds {
             });
         }
 
+        // Reading may begin before the mark, to find the absences that still waited there.
         let cursor = before(self.first_absence(&request, skip)).min(before(skip));
         if cursor < floor {
             return Err(FeedError::Compacted { oldest: floor });
@@ -155,7 +156,10 @@ impl Feeds {
             ready: VecDeque::new(),
             last_line_at: Instant::now(),
             last_line_revision: skip.0,
-            lag: metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process)),
+            lag: metrics::histogram!(
+                "switchboard_watch_lag_revisions",
+                "process" => Arc::clone(&self.process)
+            ),
             _watching: WatchGauge::begin(&self.process),
         };
         Ok(Box::pin(stream::unfold(reader, |mut reader| async move {
@@ -204,10 +208,13 @@ impl FeedReader {
 
             if self.expanding.is_some() {
                 self.expand().await?;
+                // A filter may hide every line, and then nothing else in this loop would yield.
                 tokio::task::yield_now().await;
                 continue;
             }
 
+            // A grace that ended before the next change is reported first: that change may be the
+            // user's return.
             if let Some(at_ms) = self.changes.front().map(|change| change.at_ms)
                 && let Some(over) = self.absence_over(Some(at_ms))
             {
@@ -249,6 +256,7 @@ impl FeedReader {
                 continue;
             }
 
+            // The position was read before the changes, so none up to it was missed.
             self.cursor = self.cursor.max(applied);
             if let Some(over) = self.absence_over(None) {
                 self.queue_absence(over);
@@ -373,9 +381,12 @@ impl FeedReader {
         place: FeedPlace,
         at_ms: u64,
     ) -> bool {
-        let Some(user) = user.filter(|_| self.absences.is_active()) else {
+        let Some(user) = user else {
             return false;
         };
+        if !self.absences.is_active() {
+            return false;
+        }
 
         match line.kind {
             event_json::ONLINE => self.absences.end(user),
@@ -398,8 +409,10 @@ impl FeedReader {
     fn queue_event(&mut self, expansion: &mut Expansion, event: &Event, at: &str) {
         let revision = expansion.change.revision;
         let first = expansion.n;
+        // Hidden lines count too, so that a mark means the same under every filter.
         expansion.n += event_json::count(event);
 
+        // Events from before the start of the app belong to a removed app with its id.
         let is_of_app = event.user().is_some()
             || matches!(event, Event::TopicJoined { .. } | Event::TopicLeft { .. });
         if !concerns(&self.request, event) || (is_of_app && revision <= self.app_start) {
@@ -415,6 +428,7 @@ impl FeedReader {
 
         for (n, line) in (first..).zip(of_event) {
             let place = FeedPlace { revision, n };
+            // Lines that the reader does not get still begin and end absences.
             let is_held_back = self.holds_back(&line, event.user(), place, expansion.change.at_ms);
             if !is_held_back && place >= self.begins() && wanted(&self.request, &line) {
                 self.push(

@@ -68,6 +68,7 @@ impl Expiry {
                 Vec::new()
             };
 
+            // A follower makes this call too, which resets the timers.
             let due = waiting.due(leadership.clone(), &ended, Instant::now());
             let Some(leadership) = leadership else {
                 continue;
@@ -81,16 +82,24 @@ impl Expiry {
                 };
 
                 // The next turn shows whether the log decided it.
-                match self
+                let proposal = self
                     .raft
-                    .propose_as(&leadership, encode_entry(&entry).into())
-                    .await
-                {
+                    .propose_as(&leadership, encode_entry(&entry).into());
+                match proposal.await {
                     Ok(_) => {
-                        tracing::info!(%gateway, epoch, "the claims of a gateway are free, one lease after its session ended");
+                        tracing::info!(
+                            %gateway,
+                            epoch,
+                            "the claims of a gateway are free, one lease after its session ended"
+                        );
                     }
                     Err(error) => {
-                        tracing::info!(%gateway, epoch, %error, "claims of a gateway could not be freed; it is tried again");
+                        tracing::info!(
+                            %gateway,
+                            epoch,
+                            %error,
+                            "claims of a gateway could not be freed; it is tried again"
+                        );
                     }
                 }
             }

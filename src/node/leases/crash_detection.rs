@@ -193,6 +193,7 @@ impl CrashDetector {
             let Some(process) = self.process_of(epoch) else {
                 return;
             };
+            // A renewal over another link shows that the process lives.
             if self.was_heard(epoch, since) {
                 return;
             }
@@ -274,10 +275,8 @@ pub(crate) async fn is_gone(
         ..hello.clone()
     };
 
-    match routes
-        .dial(gateway.address(), &hello, Deadline::after(IDENTIFY_TIMEOUT))
-        .await
-    {
+    let deadline = Deadline::after(IDENTIFY_TIMEOUT);
+    match routes.dial(gateway.address(), &hello, deadline).await {
         Ok(dialed) => dialed.nonce != *nonce && !gateway.is_mistaken_for(&dialed.name),
         Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
     }

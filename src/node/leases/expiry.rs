@@ -129,6 +129,7 @@ impl Expiry {
         if table.leadership != leadership {
             self.leases.leads.send_replace(leadership.is_some());
             table.leadership = leadership;
+            // A follower checks itself rarely. That gap must not count as a stall.
             table.last_self_check = Instant::now();
             table.leases.clear();
             table.ending.clear();
@@ -200,6 +201,8 @@ impl Expiry {
             at_ms: clock::wall_ms(),
             commands: vec![command],
         };
+        // The end is valid only under the leadership that found it due, so it bypasses the shared
+        // queue of proposals.
         let result = self
             .raft
             .propose_as(leadership, encode_entry(&entry).into())
@@ -209,9 +212,15 @@ impl Expiry {
             Ok(proposed) if decode_reply(&proposed.reply) == [Outcome::Ended(true)] => {
                 self.report_ended(&gateway, epoch, reason, proposed.index, late);
             }
+            // Something else has ended the session first.
             Ok(_) => {}
             Err(error) => {
-                tracing::info!(%gateway, epoch, %error, "the end of a gateway's session could not be decided; it is tried again");
+                tracing::info!(
+                    %gateway,
+                    epoch,
+                    %error,
+                    "the end of a gateway's session could not be decided; it is tried again"
+                );
                 if error.applied() == ProposalEffect::Unknown {
                     self.wait_until_decided(leadership).await;
                 }
@@ -233,7 +242,13 @@ impl Expiry {
         if reason == Reason::Died {
             metrics::counter!("switchboard_session_deaths_total", "process" => process())
                 .increment(1);
-            tracing::warn!(gateway, epoch, revision, after = ?late, "a gateway's process is gone; its session is over");
+            tracing::warn!(
+                gateway,
+                epoch,
+                revision,
+                after = ?late,
+                "a gateway's process is gone; its session is over"
+            );
             return;
         }
 

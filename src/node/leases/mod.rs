@@ -45,6 +45,10 @@ const RENEWAL_WINDOW: Duration = Duration::from_millis(20);
 /// of their lease left, and no registration waits for them.
 const PUNCTUAL_WINDOW: Duration = Duration::from_millis(100);
 
+/// Shortest lease whose renewals wait for that interval: 3 s, the default. The wait then takes at
+/// most a sixth of the time between two renewals.
+const PUNCTUAL_LEASE_MIN: Duration = PUNCTUAL_WINDOW.saturating_mul(30);
+
 /// Maximum windows that wait for their confirmation. Each of hundreds of servers can have its own.
 const WINDOWS_UNDER_WAY: usize = 1024;
 
@@ -170,6 +174,7 @@ impl LeaseTable {
             .filter(|(_, lease)| lease.deadline <= now)
             .map(|(epoch, _)| *epoch)
             .collect();
+        // The order of the hash map must not decide which sessions are within the limit.
         overdue.sort_unstable();
 
         self.ending.extend(overdue.into_iter().take(limit));
@@ -217,6 +222,8 @@ impl LeaseTable {
             .entry(renewal.epoch)
             .or_insert_with(|| Lease::new(live.session.lease_ms, renewal.received));
 
+        // Newcomers may wait for these releases. A gateway that ignores one for a whole lease gets
+        // no renewal, so that the end of its session frees the claim.
         let (release, oldest) = releases::requests_of(directory, renewal.epoch, renewal.handled);
         lease.ignores_releases = lease.lag.note(oldest, renewal.received) > lease.length;
         if lease.ignores_releases {
@@ -225,6 +232,7 @@ impl LeaseTable {
             }));
         }
 
+        // Confirmations overlap, so an earlier renewal may be answered after a later one.
         lease.deadline = lease.deadline.max(renewal.received + lease.length);
         Some(Ok(Answer::Renewed {
             lease_ms: live.session.lease_ms,
@@ -261,8 +269,10 @@ impl Lease {
     /// Whether a renewal follows an acknowledged one as usual, in a lease that is long enough for a
     /// wait.
     fn is_punctual(&self, received: Instant) -> bool {
+        // A gateway renews five times per lease, so 4/5 of it are left if the previous renewal was
+        // acknowledged. 3/4 allows for a small delay, but not for a lost renewal.
         let is_recent = self.heard.is_some() && self.deadline >= received + self.length * 3 / 4;
-        is_recent && self.length >= 30 * PUNCTUAL_WINDOW
+        is_recent && self.length >= PUNCTUAL_LEASE_MIN
     }
 
     /// Time from which the session may be ended: its deadline, or a lease after its gateway was
@@ -318,6 +328,7 @@ impl Leases {
                 return Err(Failure::NotLeader { leader: None });
             }
 
+            // The delay depends on `heard` and `has_batch`, which the arrival overwrites.
             let lease = table.leases.get(&epoch);
             let delay = lease.map_or(RenewalDelay::Window, |lease| {
                 lease.delay(received, is_custom)
@@ -406,6 +417,7 @@ async fn gather(
         waiting.push(next);
     }
 
+    // Renewals that have arrived already join without a further wait.
     while let Ok(more) = queue.try_recv() {
         waiting.push(more);
     }
@@ -450,9 +462,14 @@ pub(super) async fn acknowledge(
     let renewed = &renewed;
 
     let answer_renewals = move |waiting: Vec<Renewal>| async move {
-        let led = leases.table().leadership.clone();
-        let confirmed = raft.read_index().await.is_ok();
-        let confirmed = led.as_ref().filter(|_| confirmed);
+        // A read also succeeds on a follower, and names no term. It confirms a leadership only if
+        // that is the same before the read and, as `settle` checks, after it.
+        let leadership = leases.table().leadership.clone();
+        let confirmed = if raft.read_index().await.is_ok() {
+            leadership.as_ref()
+        } else {
+            None
+        };
 
         let directory = state.read();
         let mut table = leases.table();
@@ -460,7 +477,9 @@ pub(super) async fn acknowledge(
         for renewal in waiting {
             match table.settle(&directory, &renewal, confirmed) {
                 Some(answer) => {
-                    renewed.increment(u64::from(matches!(answer, Ok(Answer::Renewed { .. }))));
+                    if matches!(answer, Ok(Answer::Renewed { .. })) {
+                        renewed.increment(1);
+                    }
                     // The gateway may have stopped waiting.
                     let _ = renewal.answer.send(answer);
                 }
@@ -472,6 +491,7 @@ pub(super) async fn acknowledge(
 
     in_windows(queue, |waiting| async move {
         let mut undecided = answer_renewals(waiting).await;
+        // The end of these sessions is proposed. Its outcome decides their answers.
         while !undecided.is_empty() {
             tokio::time::sleep(DECISION_PAUSE).await;
             undecided = answer_renewals(undecided).await;

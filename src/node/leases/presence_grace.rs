@@ -66,6 +66,7 @@ impl Expiry {
 /// Graces of the members that are absent now. Those that are not `known` begin.
 fn current(directory: &Directory, known: &Graces) -> Graces {
     let with_end = |absent: (Epoch, Arc<str>)| {
+        // Members of a removed app get no grace.
         let grace_ms = directory
             .apps()
             .get(&absent.1)

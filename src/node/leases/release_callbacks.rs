@@ -77,6 +77,7 @@ impl ReleaseCallbacks {
 
             tokio::select! {
                 first = self.hub.next_release() => {
+                    // The changes before `first` have no request, and may no longer be retained.
                     cursor = self.enqueue_requests(cursor.max(first.saturating_sub(1)), &mut queue);
                 }
                 Some((epoch, answered)) = in_flight.next() => {
@@ -145,11 +146,21 @@ impl ReleaseCallbacks {
         {
             Ok(answer) if answer.status.is_success() => self.count("told", 1),
             Ok(answer) => {
-                tracing::debug!(url = without_secrets(&url), connection, status = %answer.status, "a deliver_url refused a release request");
+                tracing::debug!(
+                    url = without_secrets(&url),
+                    connection,
+                    status = %answer.status,
+                    "a deliver_url refused a release request"
+                );
                 self.count("refused", 1);
             }
             Err(error) => {
-                tracing::debug!(url = without_secrets(&url), connection, %error, "a deliver_url did not answer a release request; the next renewal repeats it");
+                tracing::debug!(
+                    url = without_secrets(&url),
+                    connection,
+                    %error,
+                    "a deliver_url did not answer a release request; the next renewal repeats it"
+                );
                 self.count("unreachable", 1);
                 return (epoch, false);
             }
@@ -158,8 +169,12 @@ impl ReleaseCallbacks {
     }
 
     fn count(&self, result: &'static str, count: usize) {
-        metrics::counter!("switchboard_release_posts_total", "process" => Arc::clone(&self.process), "result" => result)
-            .increment(count as u64);
+        metrics::counter!(
+            "switchboard_release_posts_total",
+            "process" => Arc::clone(&self.process),
+            "result" => result
+        )
+        .increment(count as u64);
     }
 }
 

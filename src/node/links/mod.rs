@@ -146,7 +146,8 @@ impl PeerListener {
                 Some(_) = links.join_next() => {}
                 (stream, from) = listener.accept(), if links.len() < LINKS_MAX => {
                     let Some(permit) = unidentified.take(from.ip()) else {
-                        telemetry::peer_refused(&self.api.limits.process, &io::ErrorKind::QuotaExceeded.into());
+                        let error = io::Error::from(io::ErrorKind::QuotaExceeded);
+                        telemetry::peer_refused(&self.api.limits.process, &error);
                         continue;
                     };
 
@@ -160,6 +161,7 @@ impl PeerListener {
                                 return this.refusals.log(from, &error);
                             }
                         };
+                        // The caller is identified, and no longer counts as a stranger.
                         drop(permit);
 
                         if let Err(error) = this.serve_link(greeted, from, stop).await {
@@ -235,6 +237,7 @@ impl PeerListener {
                 })
                 .await
             }
+            // The answer to the hello was all that the caller wanted.
             Purpose::Identify => Ok(()),
             Purpose::Ask if version >= STORED_MESSAGES => {
                 embedded::serve(&self.store, version, reader, writer).await
@@ -297,21 +300,28 @@ impl PeerListener {
         tokio::pin!(writing);
 
         loop {
+            let has_room = batches.len() + others.len() < REQUESTS_IN_FLIGHT_MAX;
             tokio::select! {
                 written = &mut writing => return written,
                 Some(()) = batches.next() => {}
                 Some(_) = others.join_next() => {}
-                frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if batches.len() + others.len() < REQUESTS_IN_FLIGHT_MAX => {
-                    let Some(RequestFrame { id, request }) = frame? else { return Ok(()) };
+                frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if has_room => {
+                    let Some(RequestFrame { id, request }) = frame? else {
+                        return Ok(());
+                    };
                     sessions.note(&request);
 
-                    let begun = check_name(caller, &request).and_then(|()| self.requests.begin(request));
+                    // Requests begin before the next read, so that batches keep their order.
+                    let begun =
+                        check_name(caller, &request).and_then(|()| self.requests.begin(request));
                     if let Ok(StartedRequest::Batch(..)) = begun {
                         batches.push(answer(&self.requests, id, version, begun, &answers));
                     } else {
                         let requests = self.requests.clone();
                         let answers = answers.clone();
-                        others.spawn(async move { answer(&requests, id, version, begun, &answers).await });
+                        others.spawn(async move {
+                            answer(&requests, id, version, begun, &answers).await
+                        });
                     }
                 }
             }

@@ -108,7 +108,10 @@ impl Relay {
 
         tokio::select! {
             (there, back) = both => there.and(back),
-            () = idle(&last_active) => Err(io::Error::new(io::ErrorKind::TimedOut, "a relayed stream was idle for too long")),
+            () = idle(&last_active) => {
+                let why = "a relayed stream was idle for too long";
+                Err(io::Error::new(io::ErrorKind::TimedOut, why))
+            }
         }
     }
 

@@ -113,7 +113,10 @@ impl Watches {
             WatchFrom::Snapshot | WatchFrom::Sessions => 0,
             WatchFrom::After(revision) => revision,
         };
-        let lag = metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process));
+        let lag = metrics::histogram!(
+            "switchboard_watch_lag_revisions",
+            "process" => Arc::clone(&self.process)
+        );
         let mut watcher = Watcher {
             watches: self,
             writer,
@@ -137,6 +140,7 @@ impl Watches {
         }
 
         let ended = watcher.follow(&mut requests).await;
+        // Dropping a large filter would forget all its names without a break for other tasks.
         while watcher.interest.forget_some() {
             tokio::task::yield_now().await;
         }
@@ -168,6 +172,7 @@ impl Watches {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => return writer.end(&why).await,
                 Err(_) if deadline.has_passed() => return writer.end(UNCONFIRMED).await,
+                // Heartbeats keep the watcher from taking the link for dead during the wait.
                 Err(_) if version >= LIVELY => {
                     writer.send_frame(&Encoded::HEARTBEAT).await?;
                     writer.flush().await?;
@@ -213,6 +218,7 @@ impl Watcher<'_> {
     /// Sends changes as they come, and answers requests. All frames of one turn share a write.
     async fn follow(&mut self, requests: &mut FrameReader<ReadHalf>) -> io::Result<()> {
         let mut status = self.watches.raft.status_changes();
+        // The watcher gets the members and the leader at once, without a change.
         status.mark_changed();
         let mut echo = None;
         let mut is_silent = false;
@@ -223,6 +229,7 @@ impl Watcher<'_> {
                 return self.writer.end(UNCONFIRMED).await;
             }
 
+            // Changes go first: the echo of a stamp says that the watcher has all up to its read.
             self.send_changes(Revision::MAX).await?;
             let is_awaited = self.awaited.extract_if(..=self.cursor, |_| true).count() > 0;
             if is_silent || is_awaited || echo.is_some() {
@@ -236,6 +243,7 @@ impl Watcher<'_> {
             }
             self.writer.flush().await?;
 
+            // A watcher with a filter sleeps through the revisions that do not concern it.
             let follows_all = !self.interest.is_filtering() || !self.awaited.is_empty();
             tokio::select! {
                 Ok(()) = self.position.changed(), if follows_all => {}
@@ -247,13 +255,19 @@ impl Watcher<'_> {
                 request = next_request(requests, self.version) => {
                     let Some(request) = request? else { return Ok(()) };
                     self.handle(request).await?;
-                    while self.version >= WATCH_REQUESTS && let Some(request) = requests.buffered()? {
+
+                    // Requests that have arrived together are answered in one turn.
+                    while self.version >= WATCH_REQUESTS
+                        && let Some(request) = requests.buffered()?
+                    {
                         self.handle(request).await?;
                         tokio::task::consume_budget().await;
                     }
                 }
                 stamp = self.stamps.confirmed(self.watches) => echo = Some(stamp),
-                () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => is_silent = true,
+                () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => {
+                    is_silent = true;
+                }
             }
         }
     }
@@ -397,6 +411,7 @@ impl Watcher<'_> {
                     }
                     self.cursor = until;
                 }
+                // The watcher has no filter, or its inbox begins after the cursor.
                 Err(until) => self.send_retained(until).await?,
             }
         }

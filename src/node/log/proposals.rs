@@ -138,6 +138,7 @@ pub(crate) async fn run(
     loop {
         let has_room =
             |entries, ops| entries < ENTRIES_IN_FLIGHT_MAX && ops < state.apply_rate().ops_max();
+        // An idle log takes commands at once. A busy one lets them gather into larger entries.
         while !waiting.is_empty()
             && (in_flight.is_empty()
                 || (has_room(in_flight.len(), ops)
@@ -159,6 +160,7 @@ pub(crate) async fn run(
             }
         }
 
+        // Without room, only a decided entry helps, and an expired timer would spin.
         let is_gathering = !waiting.is_empty() && has_room(in_flight.len(), ops);
         tokio::select! {
             () = tokio::time::sleep_until(gather_until), if is_gathering => {}
@@ -196,6 +198,7 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
         let more_bytes = shared_bytes(&next.command);
         let more_ops = next.command.size();
         let full = callers.ops + more_ops > ENTRY_OPS_MAX || bytes + more_bytes > ENTRY_BYTES_MAX;
+        // The first command always goes in, or a large one would block the queue.
         if !entry.commands.is_empty() && (alone || full) {
             break;
         }
@@ -360,17 +363,17 @@ fn propose(raft: Raft, entry: Entry, callers: EntryCallers, duration: Histogram)
     })
 }
 
-fn decide(EntryCallers { replies, .. }: EntryCallers, result: Result<ProposalReply, ProposeError>) {
+fn decide(callers: EntryCallers, result: Result<ProposalReply, ProposeError>) {
     match result {
         Ok(ProposalReply { index, reply }) => {
-            for (caller, outcome) in replies.into_iter().zip(decode_reply(&reply)) {
+            for (caller, outcome) in callers.replies.into_iter().zip(decode_reply(&reply)) {
                 // The caller may have stopped waiting.
                 let _ = caller.send(Ok((index, outcome)));
             }
         }
         Err(error) => {
             let failure = failure_of(error);
-            for caller in replies {
+            for caller in callers.replies {
                 let _ = caller.send(Err(failure.clone()));
             }
         }

@@ -245,6 +245,7 @@ impl RevisionWaiters {
             .lock()
             .expect("no code panics while holding this lock");
 
+        // Abandoned requests for distant revisions would otherwise pile up.
         for senders in waiting.values_mut() {
             senders.retain(|to| !to.is_closed());
         }
@@ -277,6 +278,7 @@ impl RevisionWaiters {
             Ordering::Release,
         );
 
+        // A snapshot has skipped the earlier revisions. Dropping their senders tells the waiters.
         for (_, senders) in due.into_iter().filter(|(at, _)| *at == revision) {
             for to in senders {
                 // The receiver may be gone.
@@ -310,6 +312,8 @@ impl StateMachine for ReplicatedDirectory {
         let mut applied = {
             let mut directory = self.write();
             let applied = directory.apply(index, &entry);
+
+            // These follow under the lock, so that no reader finds them behind the state.
             if entry.commands.iter().any(can_end_access) {
                 self.access_changed.send_replace(());
             }
@@ -325,6 +329,7 @@ impl StateMachine for ReplicatedDirectory {
             world.applied(index, &entry);
         }
 
+        // Only the proposing node needs a reply, so the cluster counts each operation once.
         if let Some(reply) = reply {
             self.metrics.count(&entry, &applied.outcomes);
             *reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
@@ -342,6 +347,7 @@ impl StateMachine for ReplicatedDirectory {
             );
         }
 
+        // Version 0 creates an app, which must not see the changes of a removed one with its id.
         for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
             if let (Command::App(AppCommand::Put(app)), Outcome::App(Ok(true))) = (command, outcome)
                 && app.version == 0
@@ -359,11 +365,8 @@ impl StateMachine for ReplicatedDirectory {
         self.hub
             .publish(index, entry.at_ms, applied.events, applied.ends);
 
-        if entry
-            .commands
-            .iter()
-            .any(|command| !matches!(command, Command::Batch(_)))
-        {
+        let is_batch = |command: &Command| matches!(command, Command::Batch(_));
+        if !entry.commands.iter().all(is_batch) {
             // Keys, logouts, apps and rules change without events.
             self.hub.interests.wake_all();
             self.needs_commit_mark.store(true, Ordering::Relaxed);

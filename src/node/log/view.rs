@@ -49,6 +49,7 @@ pub(crate) struct LastConfirmedRead {
 impl LastConfirmedRead {
     /// Records the start of a confirmed read.
     pub(crate) fn note(&self, began: Instant) {
+        // Reads overlap, so an earlier one may be confirmed after a later one.
         self.began
             .send_modify(|latest| *latest = (*latest).max(Some(began)));
         self.outage.end();
@@ -84,8 +85,12 @@ impl NodeView {
         let mut reads = FuturesUnordered::from_iter([self.linearize()]);
         loop {
             tokio::select! {
-                () = clock::tick(CONFIRM_EVERY), if reads.is_empty() => reads.push(self.linearize()),
-                () = self.reachability().read_is_due(), if reads.len() < READS_UNDER_WAY => reads.push(self.linearize()),
+                () = clock::tick(CONFIRM_EVERY), if reads.is_empty() => {
+                    reads.push(self.linearize());
+                }
+                () = self.reachability().read_is_due(), if reads.len() < READS_UNDER_WAY => {
+                    reads.push(self.linearize());
+                }
                 // The staleness shows a failure.
                 Some(_) = reads.next() => {}
             }

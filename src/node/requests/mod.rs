@@ -184,6 +184,7 @@ impl Requests {
         };
 
         if is_needed && self.raft.cannot_read(FORMAT_10).is_empty() {
+            // Proposals keep their order, so the batch need not wait for the outcome.
             self.proposals.submit(Command::AdoptForm10)?;
         }
         Ok(())
@@ -322,23 +323,15 @@ impl Requests {
     }
 
     async fn has_majority(&self) -> bool {
-        matches!(
-            Deadline::after(CONFIRM_WITHIN)
-                .limit(self.raft.read_index())
-                .await,
-            Ok(Ok(_))
-        )
+        let read = Deadline::after(CONFIRM_WITHIN).limit(self.raft.read_index());
+        matches!(read.await, Ok(Ok(_)))
     }
 
     /// Without a majority no lease is renewed and none ends, so the times would mean nothing.
     async fn remaining_leases(&self) -> Result<Answer, Failure> {
         let leases = self.leases.remaining()?;
-        let is_known = self
-            .view
-            .confirmed
-            .age()
-            .is_some_and(|age| age <= CONFIRM_WITHIN)
-            || self.has_majority().await;
+        let age = self.view.confirmed.age();
+        let is_known = age.is_some_and(|age| age <= CONFIRM_WITHIN) || self.has_majority().await;
         Ok(Answer::Leases(if is_known { leases } else { Vec::new() }))
     }
 
@@ -385,6 +378,8 @@ impl Requests {
                     nonce,
                     addresses,
                 })) => {
+                    // A custom gateway has no address to ask. It keeps the name while it has its
+                    // session.
                     let Some(holder) = GatewayPeer::at(&open.gateway, &addresses) else {
                         return Ok(Answer::Taken { epoch });
                     };
@@ -392,7 +387,12 @@ impl Requests {
                         return Ok(Answer::Taken { epoch });
                     }
 
-                    tracing::info!(gateway = %open.gateway, epoch, "the process that held this gateway id is gone; it is replaced");
+                    tracing::info!(
+                        gateway = %open.gateway,
+                        epoch,
+                        "the process that held this gateway id is gone; it is replaced"
+                    );
+                    // Not fenced: a refused connection is no proof, so the claims stay for a lease.
                     self.end(epoch, Reason::Replaced, false).await?;
                 }
                 Outcome::Opened(Err(OpenRefused::NotAlone)) => {}
@@ -431,6 +431,7 @@ impl Requests {
             feature,
             "a gateway loses its session: its release lacks a feature that is in use"
         );
+        // Not fenced: the gateway runs, and serves its clients until it gets this answer.
         self.end(epoch, Reason::Expired, false).await?;
         Ok(Answer::Gone)
     }
@@ -683,6 +684,7 @@ impl Requests {
             return cluster;
         }
 
+        // Without an answer, or with that of a deposed leader, the local view has to do.
         if let Ok(Answer::Cluster(led)) = self
             .others
             .ask(DirectoryRequest::Members, MEMBERS_TIMEOUT)
@@ -695,6 +697,7 @@ impl Requests {
                     continue;
                 };
                 if Some(member.id) == own {
+                    // This node knows its own state best, except for its distance to the leader.
                     member.lag = known.lag;
                 } else {
                     *member = known.clone();

@@ -83,6 +83,7 @@ impl Requests {
         let has_other_voter = members
             .iter()
             .any(|member| member.id != id && member.role == MemberRole::Voter);
+        // Neither the last voter nor a stranger can be removed, so the store must not move.
         if !has_other_voter || members.iter().all(|member| member.id != id) {
             return self.change(removal).await;
         }

@@ -50,6 +50,7 @@ pub(super) struct ChannelSource {
 impl ChannelSource {
     /// Adds the next change of the log.
     pub(super) fn add(&mut self, place: FeedPlace, at_ms: u64, change: ChannelChange) {
+        // Waits that ended before this change come first, so that it can't cancel them.
         self.release(at_ms);
 
         let channel = Arc::clone(&change.channel);
@@ -58,6 +59,7 @@ impl ChannelSource {
         if is_departure {
             self.departures.insert(subject, place);
         } else if let Some(departure) = self.departures.remove(&subject) {
+            // The client is back in time, so neither change is posted.
             self.changes.remove(&departure);
             return;
         }
@@ -77,6 +79,7 @@ impl ChannelSource {
 
     /// Ends the waits up to a time before which all changes were added.
     pub(super) fn release(&mut self, now_ms: u64) {
+        // A cancelled departure is no longer among the changes, and holds nothing back.
         let is_over = |held: &mut HeldChange| {
             held.until_ms <= now_ms || !self.changes.contains_key(&held.place)
         };

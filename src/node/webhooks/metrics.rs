@@ -18,12 +18,18 @@ pub(super) struct WebhookMetrics {
 impl WebhookMetrics {
     pub(super) fn new(process: &Arc<str>) -> Self {
         let requests = |result: &'static str| {
-            counter!("switchboard_webhook_requests_total",
-                "process" => Arc::clone(process), "result" => result)
+            counter!(
+                "switchboard_webhook_requests_total",
+                "process" => Arc::clone(process),
+                "result" => result
+            )
         };
         let events = |outcome: &'static str| {
-            counter!("switchboard_webhook_events_total",
-                "process" => Arc::clone(process), "outcome" => outcome)
+            counter!(
+                "switchboard_webhook_events_total",
+                "process" => Arc::clone(process),
+                "outcome" => outcome
+            )
         };
 
         Self {

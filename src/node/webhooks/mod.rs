@@ -100,7 +100,10 @@ impl Webhooks {
                 if let Err(error) = ended
                     && error.is_panic()
                 {
-                    tracing::error!(%error, "deliveries to a webhook failed; they continue from the last recorded progress");
+                    tracing::error!(
+                        %error,
+                        "deliveries to a webhook failed; they continue from the last recorded progress"
+                    );
                 }
             }
 

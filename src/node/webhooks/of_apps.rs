@@ -67,6 +67,7 @@ impl AppWebhooks {
             ticks.next().await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
+                // Another leader may have posted since, so the senders restart from the log.
                 senders.clear();
                 leadership = now;
             }
@@ -160,6 +161,7 @@ impl AppWebhooks {
                 known.map(|known| known.report.clone()).unwrap_or_default(),
             )
         };
+        // A receiver without a report of its own begins after what the app has posted.
         recorded.next = recorded.next.max(FeedPlace::after((posted, None)));
         let posted = Arc::new(AtomicU64::new(posted_of(&recorded)));
 
@@ -187,6 +189,7 @@ impl AppWebhooks {
     async fn forget_posted(&self, senders: &Senders, waiting: &BTreeMap<Arc<str>, Revision>) {
         let mut proposals = Vec::new();
         for (app, running) in senders {
+            // The slowest receiver decides. An app without receivers needs none of its changes.
             let posted = running
                 .values()
                 .map(|sender| sender.posted.load(Ordering::Relaxed))
@@ -237,11 +240,13 @@ impl OutboxRoute {
 
         for _ in 0..READ_MAX {
             let Some((place, (at_ms, change))) = changes.next() else {
+                // An arrival that cancels a departure may still be on its way through the log.
                 self.source.release(now_ms.saturating_sub(COMMIT_MS));
                 return false;
             };
 
             self.source.add(*place, *at_ms, change.clone());
+            // After its last change the whole revision counts as read, and so can be forgotten.
             let is_last = changes
                 .peek()
                 .is_none_or(|(next, _)| next.revision > place.revision);
@@ -295,6 +300,7 @@ impl Route for OutboxRoute {
         })));
 
         let recorded = async move {
+            // Before format 8 the log has no reports of single receivers.
             let is_stored = format_upgrade.state.read().format() >= FORMAT_8;
             if is_stored {
                 let result = format_upgrade.proposals.propose(command).await;
