@@ -75,6 +75,7 @@ impl ConnectionLimit {
     ) -> Result<ConnectionPermit, ExceededLimit> {
         let mut exceeded = Some(ExceededLimit::Gateway);
         let has_file = self.files.as_deref().is_none_or(FileShare::has_headroom);
+        // The closure runs under the lock of the counter, so both limits change together.
         self.taken.send_if_modified(|taken| {
             if has_file && *taken < self.taken_max {
                 if self.by_address.add(address) {

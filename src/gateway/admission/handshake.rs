@@ -17,6 +17,7 @@ pub(crate) fn client_address(request: &Request) -> (IpAddr, Option<Arc<str>>) {
         .extensions()
         .get::<ConnectInfo<SocketAddr>>()
         .map(|info| info.0.ip());
+    // A dual-stack listener reports IPv4 clients with IPv4-mapped IPv6 addresses.
     let address = from
         .unwrap_or(std::net::Ipv4Addr::UNSPECIFIED.into())
         .to_canonical();
@@ -45,10 +46,8 @@ pub(crate) fn handshake_key(headers: &HeaderMap) -> Result<HeaderValue, Refusal>
         ));
     }
 
-    if headers
-        .get(header::SEC_WEBSOCKET_VERSION)
-        .is_none_or(|version| version != "13")
-    {
+    let version = headers.get(header::SEC_WEBSOCKET_VERSION);
+    if version.is_none_or(|version| version != "13") {
         let why = "only version 13 of the WebSocket protocol is supported";
         return Err(Refusal::new(
             StatusCode::UPGRADE_REQUIRED,

@@ -114,6 +114,7 @@ impl Admission {
 
         self.metrics.auth_failed("origin");
         if self.refused_origins.is_due() {
+            // The client chooses this text, so the log gets only its start.
             let origin = headers
                 .get("origin")
                 .map(|origin| String::from_utf8_lossy(&origin.as_bytes()[..origin.len().min(200)]));
@@ -182,19 +183,16 @@ impl Admission {
     /// for each client address.
     fn address_full(&self, headers: &HeaderMap, address: IpAddr) -> Refusal {
         let mut why = String::from("this address has reached its connection limit");
-        if let Some(unheard) = self
-            .settings
-            .proxies
-            .ignored_header_reason(address, headers)
-        {
+        let proxies = &self.settings.proxies;
+        if let Some(reason) = proxies.ignored_header_reason(address, headers) {
             if self.shared_address.is_due() {
                 let limit = self.settings.clients.per_address_max;
                 tracing::warn!(
-                    "a client was refused because its address has {limit} connections (--connections-per-address-max), and it \
-                 names another one: {unheard}"
+                    "a client was refused because its address has {limit} connections \
+                     (--connections-per-address-max), and it names another one: {reason}"
                 );
             }
-            why = format!("{why}; {unheard}");
+            why = format!("{why}; {reason}");
         }
 
         Refusal::new(

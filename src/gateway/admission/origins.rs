@@ -29,13 +29,16 @@ pub(super) fn is_hidden(headers: &HeaderMap) -> bool {
 /// explicitly.
 fn default_port(origin: &str) -> Option<u16> {
     let (scheme, host) = origin.split_once("://")?;
+    // Colons within brackets belong to an IPv6 address.
     let has_port = host
         .rsplit(']')
         .next()
         .is_some_and(|rest| rest.contains(':'));
+    if has_port || host.is_empty() {
+        return None;
+    }
 
     match scheme {
-        _ if has_port || host.is_empty() => None,
         "https" => Some(443),
         "http" => Some(80),
         _ => None,

@@ -68,6 +68,7 @@ impl<T> Connection<'_, T> {
         };
 
         let all = &mut self.aliases.get_or_insert_default().all;
+        // Most clients have one alias, and a plain `push` would allocate room for four.
         all.reserve_exact(1);
         all.push(Arc::clone(&alias));
 
@@ -97,13 +98,13 @@ impl<T> Connection<'_, T> {
             upstream::disconnected(upstream, &self.handle, Reason::Closed, || NORMAL_CLOSURE);
 
             let (done, replaced) = oneshot::channel();
-            let succeed = RegistrarCommand::ReplaceByAlias {
+            let command = RegistrarCommand::ReplaceByAlias {
                 former: Arc::clone(&self.handle),
                 alias: Arc::clone(&alias),
                 done,
             };
             // Without a registrar the gateway is ending.
-            let _ = self.driver.peers.commands.send(succeed).await;
+            let _ = self.driver.peers.commands.send(command).await;
             // A slower directory lists both names for a while, and pushes reach the client anyway.
             let _ = Deadline::after(self.driver.limits().commit_wait)
                 .limit(replaced)

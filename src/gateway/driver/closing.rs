@@ -97,6 +97,7 @@ impl<T: Transport> Connection<'_, T> {
             driver.metrics().turned_away(turned_away(&end));
         }
 
+        // All registrations stop first, because an unregistration may wait for the registrar.
         let registrations: Vec<_> = self.registrations().cloned().collect();
         for registration in &registrations {
             driver.finish(registration, resume_policy(&end));

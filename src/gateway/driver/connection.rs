@@ -57,6 +57,7 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
     arrival: Box<Arrival<P::Request>>,
 ) -> impl Future<Output = ()> + Send {
     async move {
+        // The task is as large as its largest future, so the steps that are rare are boxed.
         let Some((_permit, mut connection)) =
             Box::pin(enter(driver, socket, protocol, arrival)).await
         else {
@@ -122,9 +123,8 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
         Ok(handle)
     };
     match admitted.and_then(register) {
-        Ok(handle) => Some((
-            permit,
-            Connection {
+        Ok(handle) => {
+            let connection = Connection {
                 driver,
                 socket,
                 handle,
@@ -133,8 +133,9 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
                 has_retried: false,
                 began,
                 rate,
-            },
-        )),
+            };
+            Some((permit, connection))
+        }
         Err(end) => {
             driver.metrics().turned_away(closing::turned_away(&end));
             closing::close(driver, socket, protocol, &end).await;
@@ -156,13 +157,18 @@ impl<T: Transport> Connection<'_, T> {
         let listens = self.handle.kind.can().speak_before_grant || self.is_announced;
         let receiving = pin!(self.socket.receive());
         tokio::select! {
-            event = super::writing::served(&self.handle, receiving), if listens => Wakeup::Received(event),
+            event = super::writing::served(&self.handle, receiving), if listens => {
+                Wakeup::Received(event)
+            }
             () = self.handle.woken() => Wakeup::Woken,
-            work = poll_fn(|context| protocol.poll_work(&self.handle, context)) => Wakeup::Completed(work),
+            work = poll_fn(|context| protocol.poll_work(&self.handle, context)) => {
+                Wakeup::Completed(work)
+            }
         }
     }
 
     async fn receive<P: Protocol<T>>(&mut self, protocol: &mut P, event: SocketEvent) -> Step {
+        // The block ends before the wait, which keeps its locals out of this future.
         let answered = {
             let message = message_in(
                 event,

@@ -43,8 +43,12 @@ impl<T: Transport> Newcomer<'_, T> {
 
         loop {
             let event = tokio::select! {
-                () = driver.table().draining.begun() => Err(driver.admission.close_reason(CloseCode::Drain)),
-                event = self.deadline.limit(self.socket.receive()) => event.map_err(|_| CloseReason::connect_timeout(limits)),
+                () = driver.table().draining.begun() => {
+                    Err(driver.admission.close_reason(CloseCode::Drain))
+                }
+                event = self.deadline.limit(self.socket.receive()) => {
+                    event.map_err(|_| CloseReason::connect_timeout(limits))
+                }
             };
             let event = event.map_err(DisconnectCause::Closed)?;
 
@@ -72,12 +76,15 @@ pub(super) fn message_in(
     burst: u32,
     driver: &Driver,
 ) -> Step<Option<ClientMessage>> {
-    match event {
-        SocketEvent::Closed(code) => Err(DisconnectCause::Gone(code)),
-        _ if !rate.take(driver.limits().messages_per_second, burst, driver.now_ms()) => Err(
-            DisconnectCause::Closed(CloseReason::too_fast(driver.limits())),
-        ),
-        SocketEvent::Control => Ok(None),
-        SocketEvent::Message(message) => Ok(Some(message)),
+    let message = match event {
+        SocketEvent::Closed(code) => return Err(DisconnectCause::Gone(code)),
+        SocketEvent::Control => None,
+        SocketEvent::Message(message) => Some(message),
+    };
+
+    let limits = driver.limits();
+    if !rate.take(limits.messages_per_second, burst, driver.now_ms()) {
+        return Err(DisconnectCause::Closed(CloseReason::too_fast(limits)));
     }
+    Ok(message)
 }

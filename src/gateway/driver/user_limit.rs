@@ -88,6 +88,7 @@ pub(super) async fn enter_again(
         _ => return Err(turn_away(driver, refused, refusal)),
     }
 
+    // The refused handle is closed for good, so a new one takes over its topics.
     let topics = driver
         .table()
         .subscriptions()
@@ -121,15 +122,19 @@ pub(super) fn turn_away(
         .borrow()
         .clone();
     let app = scope::app_of(&refused.client.user).and_then(|id| apps.get(id));
-    let of = match refused.policy(driver.peers.settings.policy) {
-        _ if app.is_some_and(|app| app.settings.connections_max == max) => "app",
-        Policy::Multi {
-            per: Per::Device, ..
-        } => "device",
-        _ => "user",
+    let policy = refused.policy(driver.peers.settings.policy);
+    let subject = if app.is_some_and(|app| app.settings.connections_max == max) {
+        "app"
+    } else if let Policy::Multi {
+        per: Per::Device, ..
+    } = policy
+    {
+        "device"
+    } else {
+        "user"
     };
 
-    with_reconnect_delay(driver, CloseReason::connection_limit(of, max))
+    with_reconnect_delay(driver, CloseReason::connection_limit(subject, max))
 }
 
 /// Delays the reconnect of a client until all connections that are dead now have timed out.
@@ -148,18 +153,18 @@ async fn probe_owner(driver: &Driver, owner: ConnectionId) -> ProbeOutcome {
     let ask = GatewayAsk::Probe(owner);
 
     let mut sessions = driver.replica().sessions().value.into_iter();
-    let answer = match sessions.find(|live| live.epoch == owner.epoch) {
-        _ if driver.peers.lease.epoch() == Some(owner.epoch) => {
-            Some(queries::answer(peers, ask).await)
-        }
+    let owner_session = sessions.find(|live| live.epoch == owner.epoch);
+    let answer = if peers.lease.epoch() == Some(owner.epoch) {
+        Some(queries::answer(peers, ask).await)
+    } else if let Some(SessionLoad { epoch, session, .. }) = owner_session {
         // A custom gateway answers for its connections with its lease.
-        Some(SessionLoad { session, .. }) if session.addresses.peer.is_none() => {
+        if session.addresses.peer.is_none() {
             return ProbeOutcome::Taken;
         }
-        Some(SessionLoad { epoch, session, .. }) => {
-            queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await
-        }
-        None => None,
+        // The other gateway may wait `PROBE_WITHIN` for its client before it answers.
+        queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await
+    } else {
+        None
     };
 
     match answer {

@@ -39,6 +39,7 @@ impl<T: Transport> Connection<'_, T> {
     /// Writes everything that is queued for the client under all of its names, and reports the
     /// result of each push.
     pub(crate) async fn write_queued<P: Protocol<T>>(&mut self, protocol: &mut P) -> Step {
+        // `confirm` may add aliases, so the loop can't hold an iterator over the registrations.
         let mut position = 0;
         loop {
             let composed = {
@@ -52,6 +53,7 @@ impl<T: Transport> Connection<'_, T> {
                     return Err(DisconnectCause::Closed(close_reason));
                 }
 
+                // Only a confirmation has to wait. It is rare, so its large future is boxed.
                 match burst.confirms() {
                     Some(revision) => {
                         Either::Left(Box::pin(self.confirm(protocol, position, revision, burst)))
@@ -69,6 +71,7 @@ impl<T: Transport> Connection<'_, T> {
                 Err(end) => Err(end),
             };
 
+            // The pushes get their results even if the connection ends here.
             self.settle(position, sent, &written);
             written?;
             position += 1;
@@ -125,12 +128,8 @@ impl<T: Transport> Connection<'_, T> {
             .collect();
         if burst.grant_notice.is_some() {
             users.push(Arc::clone(&registration.client.user));
-            topics.extend(
-                driver
-                    .table()
-                    .subscriptions()
-                    .of_connection(registration.serial()),
-            );
+            let subscriptions = driver.table().subscriptions();
+            topics.extend(subscriptions.of_connection(registration.serial()));
         }
 
         async move {
@@ -153,6 +152,7 @@ impl<T: Transport> Connection<'_, T> {
         revision: Revision,
         mut burst: Burst,
     ) -> (Step<Frames>, InFlightPushes) {
+        // The block catches errors, because the caller needs the pushes back in any case.
         let composed = async {
             let driver = self.driver;
             let mut frames = T::frames();
@@ -199,6 +199,8 @@ impl<T: Transport> Connection<'_, T> {
     )]
     pub(crate) fn write(&mut self, mut frames: Frames) -> impl Future<Output = Step> + Send {
         async move {
+            // A single poll needs no timer and no allocation. Only a write that waits pays for
+            // them.
             let at_once = poll_fn(|context| {
                 Poll::Ready(if self.handle.may_serve() {
                     self.socket.poll_write(&mut frames, context)
@@ -256,6 +258,7 @@ impl<T: Transport> Connection<'_, T> {
                 }
 
                 let written = Deadline::after(limits.close_wait).limit(writing).await;
+                // This loop has consumed the wake-up with which the task learns of the close.
                 handle.wake();
                 return written
                     .map_err(|_| DisconnectCause::Cut(close_reason.code))?
@@ -263,6 +266,7 @@ impl<T: Transport> Connection<'_, T> {
             }
         };
 
+        // No closing frames can follow a frame that is partly written.
         Err(if self.socket.is_torn() {
             DisconnectCause::Cut(ended.code)
         } else {

@@ -70,6 +70,7 @@ impl ClientEvents {
     /// Waits until all messages have their results.
     pub(super) async fn flush(&self) {
         loop {
+            // Created before the check, so that it misses no notification in between.
             let idle = self.idle.notified();
             if self.open.lock().is_empty() {
                 return;

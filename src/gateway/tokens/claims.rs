@@ -161,10 +161,7 @@ impl Claims {
         }
 
         let device: Option<String> = self.take("device", "has to be a string")?;
-        if device
-            .as_deref()
-            .is_some_and(|device| !is_optional_name(device))
-        {
+        if !device.as_deref().is_none_or(is_optional_name) {
             return Err(wrong(
                 "device",
                 "has to be at most 128 bytes without control characters",
@@ -173,10 +170,7 @@ impl Claims {
 
         let meta: Option<Map<String, Value>> = self.take("meta", "has to be an object")?;
         let meta = meta.map(|meta| Value::Object(meta).to_string());
-        if meta
-            .as_ref()
-            .is_some_and(|meta| meta.len() > TEXT_BYTES_MAX)
-        {
+        if meta.as_deref().map_or(0, str::len) > TEXT_BYTES_MAX {
             return Err(wrong("meta", "has to be at most 4096 bytes of JSON"));
         }
 

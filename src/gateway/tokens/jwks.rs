@@ -152,19 +152,32 @@ impl JwksCache {
     async fn read(&self) -> bool {
         let read = self.source.at.read(&self.http).await;
         let result = if read.is_ok() { "ok" } else { "failed" };
-        counter!("switchboard_client_jwks_reads_total", "process" => Arc::clone(&self.process), "result" => result)
-            .increment(1);
+        counter!(
+            "switchboard_client_jwks_reads_total",
+            "process" => Arc::clone(&self.process),
+            "result" => result
+        )
+        .increment(1);
 
         match read {
             Ok(keys) => {
-                tracing::debug!(jwks = %self.source.at, keys = keys.len(), "the key set for client tokens was read");
+                tracing::debug!(
+                    jwks = %self.source.at,
+                    keys = keys.len(),
+                    "the key set for client tokens was read"
+                );
                 self.keys.store(Some(Arc::new(keys)));
                 true
             }
             Err(why) => {
                 let kept = self.keys().map_or(0, |keys| keys.len());
                 if self.failures.is_due() {
-                    tracing::warn!(jwks = %self.source.at, kept, %why, "the key set for client tokens can't be read; retrying, with the previous keys");
+                    tracing::warn!(
+                        jwks = %self.source.at,
+                        kept,
+                        %why,
+                        "the key set for client tokens can't be read; retrying, with the previous keys"
+                    );
                 }
                 false
             }

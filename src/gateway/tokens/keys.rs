@@ -303,11 +303,8 @@ impl KeySet {
 impl Key {
     /// Reads a key that can check signatures. `None` if it has another purpose or an unknown type.
     fn new(jwk: &Jwk, may_be_secret: bool) -> Option<Result<Self, KeyError>> {
-        if jwk
-            .common
-            .public_key_use
-            .as_ref()
-            .is_some_and(|meant| *meant != PublicKeyUse::Signature)
+        if let Some(purpose) = &jwk.common.public_key_use
+            && *purpose != PublicKeyUse::Signature
         {
             return None;
         }
@@ -316,11 +313,9 @@ impl Key {
         let is_for_signatures = |operation: &KeyOperations| {
             matches!(operation, KeyOperations::Verify | KeyOperations::Sign)
         };
-        if jwk
-            .common
-            .key_operations
-            .as_ref()
-            .is_some_and(|all| !all.is_empty() && !all.iter().any(is_for_signatures))
+        if let Some(operations) = &jwk.common.key_operations
+            && !operations.is_empty()
+            && !operations.iter().any(is_for_signatures)
         {
             return None;
         }

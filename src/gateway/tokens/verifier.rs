@@ -256,12 +256,13 @@ impl Verifier {
         } else {
             TokenError::Algorithm
         };
-        for key in named
-            .into_iter()
-            .filter(|key| key.algorithms.contains(&algorithm))
-        {
+        for key in named {
+            if !key.algorithms.contains(&algorithm) {
+                continue;
+            }
             match claims(token, algorithm, &key.key) {
                 Ok(claims) => return self.grant(claims, now_ms),
+                // The key set that is not loaded yet may have the right key.
                 Err(TokenError::Signature) if is_waiting => {}
                 Err(TokenError::Signature) => refused = TokenError::Signature,
                 Err(other) => return Err(other),
@@ -299,8 +300,9 @@ impl Verifier {
             }
             if self.no_audience.is_due() {
                 tracing::warn!(
-                    "a token was refused because it is for an audience (`aud`) and none is configured; give the value that \
-                     your tokens have with --client-token-audience, such as the id of the project or the application"
+                    "a token was refused because it is for an audience (`aud`) and none is \
+                     configured; give the value that your tokens have with \
+                     --client-token-audience, such as the id of the project or the application"
                 );
             }
             return Err(TokenError::NoAudience);

@@ -40,6 +40,7 @@ impl StreamKey {
 
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let hash = topic.bytes().fold(0xcbf2_9ce4_8422_2325, step);
+        // Folds the high bits into the key, and leaves 0 to the inbox.
         Self(((hash ^ (hash >> KEY_BITS)) % (1 << KEY_BITS)).max(1))
     }
 

@@ -38,6 +38,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Self { stream, ahead } = self.get_mut();
+        // A read that has to wait drops the taken buffer, so an idle client keeps none.
         let Some(mut bytes) = ahead.take() else {
             ready!(Pin::new(stream).poll_read(context, to))?;
             *ahead = (to.remaining() == 0).then(Box::default);

@@ -325,7 +325,12 @@ fn read<T>(
             Ok(decided) => decided,
             Err(why) => {
                 if invalid_responses.is_due() {
-                    log_traced!(WARN, Some(trace), %why, "the authorization service sent an invalid response");
+                    log_traced!(
+                        WARN,
+                        Some(trace),
+                        %why,
+                        "the authorization service sent an invalid response"
+                    );
                 }
                 Err(no_answer())
             }

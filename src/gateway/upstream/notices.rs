@@ -84,6 +84,7 @@ pub(crate) fn disconnected(
     else {
         return;
     };
+    // The service has not heard of a client that was never welcomed.
     let Some(grant) = handle.grant().filter(|_| handle.is_welcomed()) else {
         return;
     };
@@ -129,11 +130,11 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
     let answered = attempt(upstream, &notice).await;
 
     let pause = random::jittered(FIRST_PAUSE * 2_u32.saturating_pow(notice.attempts), 0.5);
-    let result = match &answered {
-        Some(Ok(answer)) if answer.status.is_success() => "ok",
-        Some(answered) if !is_retryable(answered) => "refused",
-        _ if notice.happened.elapsed() + pause < REPEAT_FOR => "repeated",
-        _ => "dropped",
+    let (result, repeats) = match &answered {
+        Some(Ok(answer)) if answer.status.is_success() => ("ok", false),
+        Some(answered) if !is_retryable(answered) => ("refused", false),
+        _ if notice.happened.elapsed() + pause < REPEAT_FOR => ("repeated", true),
+        _ => ("dropped", false),
     };
 
     let kind = notice.kind.word();
@@ -150,7 +151,7 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
         "asked the upstream"
     );
 
-    if result != "repeated" {
+    if !repeats {
         return None;
     }
     let attempts = notice.attempts + 1;

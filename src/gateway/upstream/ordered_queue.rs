@@ -94,6 +94,7 @@ impl<T> OrderedQueue<T> {
         }
 
         self.posts.push(serial, QueueEntry { post, kind });
+        // A connection has one post in flight at most, so further workers would be idle.
         if self.posts.key_count() <= self.workers {
             return Ok(false);
         }

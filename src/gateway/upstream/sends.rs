@@ -53,6 +53,7 @@ pub(crate) fn take(
         let message = "this gateway has no upstream that takes it; --upstream-url names one, and --upstream-events what it takes";
         return Some(error(sent.id, "not_implemented", message, false));
     };
+    // The service has to hear of a connection before its messages.
     if !handle.is_welcomed() {
         return Some(error(
             sent.id,
@@ -154,6 +155,7 @@ async fn pass_on(
         taken,
     } = message;
 
+    // The time in the queue counts towards the timeout.
     let left = upstream.settings.timeout.saturating_sub(taken.elapsed());
     if left.is_zero() {
         let message =

@@ -97,7 +97,12 @@ impl Service {
     /// Logs the error for the operator. Clients do not receive it, because it contains the address.
     fn log_failure(&self, trace: &Trace, error: &ClientError) {
         if self.warnings.is_due() {
-            log_traced!(WARN, Some(trace), %error, "the upstream or authorization service does not respond");
+            log_traced!(
+                WARN,
+                Some(trace),
+                %error,
+                "the upstream or authorization service does not respond"
+            );
         }
     }
 }

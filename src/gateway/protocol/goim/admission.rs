@@ -57,6 +57,13 @@ struct GoimGrant {
     silence_max: Option<Duration>,
 }
 
+/// Part of a [`GoimGrant`] that a client can't claim by itself.
+struct ServiceGrant {
+    grant: Grant,
+    /// Whether the user of the grant is only a placeholder.
+    is_anonymous: bool,
+}
+
 /// Reason for which a client may not connect. Only the log has its message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GoimRefusal {
@@ -113,13 +120,11 @@ pub(super) async fn admit(
     }
 
     let silence_max = silence_max.unwrap_or(settings.silence_max());
-    admitted(
-        driver,
-        identity,
-        Some((grant, is_anonymous)),
-        remote,
-        silence_max,
-    )
+    let service_grant = ServiceGrant {
+        grant,
+        is_anonymous,
+    };
+    admitted(driver, identity, Some(service_grant), remote, silence_max)
 }
 
 /// Reads the answer of the authorization service: the fields of goim, and any claims of a token.
@@ -188,7 +193,7 @@ fn read_seconds(seconds: &Value) -> Option<Duration> {
 fn admitted(
     driver: &Driver,
     identity: Identity,
-    grant: Option<(Grant, bool)>,
+    service_grant: Option<ServiceGrant>,
     remote: Option<&Arc<str>>,
     silence_max: Duration,
 ) -> Result<AdmittedClient, GoimRefusal> {
@@ -198,8 +203,9 @@ fn admitted(
         room,
         accepts: wanted,
     } = identity;
-    let user = match &grant {
-        Some((grant, is_anonymous)) => (!is_anonymous).then(|| grant.user.to_string()),
+    let user = match &service_grant {
+        Some(service) if service.is_anonymous => None,
+        Some(service) => Some(service.grant.user.to_string()),
         None => user_of_mid(mid),
     };
     let key_user = match key.as_str() {
@@ -221,7 +227,7 @@ fn admitted(
         meta,
         connected_at_ms,
     };
-    let grant = grant.map(|(grant, _)| grant);
+    let grant = service_grant.map(|service| service.grant);
     let meta = grant.as_ref().and_then(|grant| grant.meta.clone());
 
     // goim has no limit for the connections of a user, so only an explicit policy sets one.
@@ -248,6 +254,7 @@ fn admitted(
         }
         (None, Some(key)) => (new(who(key, "", meta)).with_policy(KEY_POLICY), None),
         (None, None) => {
+            // The directory lists every connection under a user, so this one gets a random key.
             let unnamed = user_of_key(&uuid()).expect("a UUID is a short text");
             (
                 new(who(unnamed, "", meta)).with_policy(Policy::multi(1)),

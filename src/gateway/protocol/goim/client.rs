@@ -218,6 +218,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
             .room_changes
             .pop_front()
             .expect("the first one was polled");
+        // An idle client keeps no memory for the queue.
         self.room_changes.shrink_to_fit();
         Poll::Ready(result.map(|_| request).map_err(without_room))
     }
@@ -333,8 +334,9 @@ impl GoimClient<'_> {
         }
 
         let is_done = room.is_none();
-        if let Some(left) =
-            std::mem::replace(&mut self.room, room).filter(|left| **left != *CLIENTS_TOPIC)
+        // A client keeps the topic of all clients, even if it has named that as its room.
+        if let Some(left) = std::mem::replace(&mut self.room, room)
+            && *left != *CLIENTS_TOPIC
         {
             peers
                 .table

@@ -56,6 +56,7 @@ impl Identity {
             "mid" => self.mid = value.parse().map_err(|_| "an integer of 64 bits")?,
             "key" => self.key = text()?,
             "room_id" => self.room = text()?,
+            // The value is unused, but Go refuses another type.
             "platform" => drop(text()?),
             "accepts" => self.accepts = operations(value).ok_or("a list of integers of 32 bits")?,
             _ => {}
@@ -69,6 +70,7 @@ fn operations(value: &str) -> Option<Vec<i32>> {
     items
         .iter()
         .map(|item| {
+            // Go leaves the zero value in place of `null`.
             if item.get() == "null" {
                 Some(0)
             } else {

@@ -26,6 +26,7 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
     let settings = &goim.driver.peers.settings;
     let handshakes_max = settings.clients.handshakes_max;
     let handshakes = Arc::new(Semaphore::new(handshakes_max));
+    // One address may take half of the handshakes, which leaves room for others.
     let by_address = Arc::new(AddressLimit::new(
         u32::try_from(handshakes_max / 2).unwrap_or(u32::MAX),
     ));
@@ -47,6 +48,7 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
         let joining = Arc::clone(&goim);
         goim.driver.tasks.run(async move {
             if let Some((socket, arrival)) = enter(&joining, stream, from).await {
+                // The handshake is over. Only the file counts until the socket is closed.
                 drop((place, permit));
                 client::serve(joining, socket, arrival).await;
             }

@@ -50,12 +50,14 @@ impl Position {
             let mut passed = 0;
             self = match self {
                 Self::FirstByte => {
+                    // The low four bits are the opcode.
                     if *byte & 0x0f == TEXT {
                         *byte = (*byte & 0xf0) | BINARY;
                     }
                     Self::Length
                 }
                 Self::Length => {
+                    // The high bit announces a mask, and 126 and 127 a length of 2 and of 8 bytes.
                     let mask_bytes = if *byte & 0x80 == 0 { 0 } else { 4 };
                     match *byte & 0x7f {
                         126 => Self::LongLength {

@@ -49,6 +49,7 @@ pub(super) fn socket_limits(limits: &ClientLimits) -> ClientLimits {
 impl<'a> AnswerFrame<'a> {
     /// Parses a frame; `None` if it is no answer.
     pub(super) fn read(text: &'a str) -> Option<Self> {
+        // Every frame passes here, and most need not be parsed twice.
         let may_be_one = text.contains("answer") && text.trim_ascii_start().starts_with('{');
         if !may_be_one {
             return None;
@@ -82,6 +83,7 @@ impl<'a> AnswerFrame<'a> {
         let bytes_max = limits.frame_bytes_max;
         let excess = (bytes > bytes_max)
             .then(|| format!("the answer has {bytes} bytes; at most {bytes_max}"));
+        // An answer that is too large still ends its call, so that the caller need not wait.
         let answer = match &excess {
             Some(why) => CallAnswer::error("too_large", why, None),
             None => self.answer(),

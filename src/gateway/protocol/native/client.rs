@@ -131,6 +131,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         };
         handle = handle.with_protocol(ClientKind::Native, liveness);
         self.is_one_way = handle.is_one_way();
+        // A client that only receives can't answer calls.
         handle = handle.taking_calls(connect.options.calls && !self.is_one_way);
 
         self.is_returning = connect.resume.is_some();
@@ -153,6 +154,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             }
             None => PastStreams::Nothing,
         };
+        // The decisions come first, because `initial_topics` omits what services have unsubscribed.
         for (topic, decision) in self.resumed.iter().flat_map(|earlier| &earlier.decisions) {
             handle.decide(std::slice::from_ref(topic), Some(*decision));
         }
@@ -216,12 +218,15 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
         if T::READS_LABELS && notice.is_welcome() {
-            frames.label(FrameLabel::Token(
-                resume::token_for(peers, handle).unwrap_or_default().into(),
-            ));
-            frames.label(FrameLabel::Seq(
-                seq.filter(|_| continuity.resumed).unwrap_or(0),
-            ));
+            let token = resume::token_for(peers, handle).unwrap_or_default();
+            frames.label(FrameLabel::Token(token.into()));
+
+            let seq = if continuity.resumed {
+                seq.unwrap_or(0)
+            } else {
+                0
+            };
+            frames.label(FrameLabel::Seq(seq));
         }
 
         if self.wants_topic_events && self.is_returning && notice.is_welcome() {
@@ -282,7 +287,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             None => {}
             Some(Ok(ClientRequest::Pong)) => connection.handle.ponged(),
             Some(Ok(ClientRequest::Ack(ack))) => connection.handle.acked(&ack),
-            // The other frames are rarer.
+            // The other frames are rarer, so their large future is boxed.
             Some(request) => {
                 if let Ok(ClientRequest::Topics(request)) = &request
                     && request.recovery.names_a_start
@@ -430,12 +435,10 @@ async fn resume_here(
         state,
     } = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
     let resumed = missed.complete;
+    let metrics = &peers.connection_context.metrics;
     match start {
-        Ok(_) => peers.connection_context.metrics.resumed(),
-        Err(failure) => peers
-            .connection_context
-            .metrics
-            .resume_failed(failure.word()),
+        Ok(_) => metrics.resumed(),
+        Err(failure) => metrics.resume_failed(failure.word()),
     }
     handle.resume(start.unwrap_or_default(), missed, state.keyed);
 

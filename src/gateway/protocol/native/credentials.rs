@@ -89,18 +89,12 @@ pub(super) async fn authenticate(
             let grant = tokens.verify(token).await?;
             connect.app = authenticator.find_app(grant.app.as_deref()).await?;
 
-            if is_revoked(
-                &authenticator.replica,
-                &connect.stored(&grant.user),
-                grant.issued_ms,
-            ) {
+            let stored_user = connect.stored(&grant.user);
+            if is_revoked(&authenticator.replica, &stored_user, grant.issued_ms) {
                 return Err(TokenError::Revoked.into());
             }
-            if connect
-                .user
-                .as_deref()
-                .is_some_and(|user| user != &*grant.user)
-            {
+            let claimed_user = connect.user.as_deref();
+            if claimed_user.is_some_and(|user| user != &*grant.user) {
                 return Err(TokenError::OtherUser.into());
             }
             grant
@@ -115,6 +109,7 @@ pub(super) async fn authenticate(
         }
     };
 
+    // The grant wins over what the client says about itself.
     connect.user = Some(grant.user.to_string());
     connect.device = grant
         .device
@@ -150,9 +145,9 @@ async fn check(
 ) -> Result<Grant, AdmissionError> {
     let grant = match (&authenticator.auth_service, &authenticator.tokens, token) {
         (Some(service), ..) => {
-            let id = |bound: ConnectionGrant| {
+            let id = |grant: ConnectionGrant| {
                 ConnectionId {
-                    epoch: bound.epoch,
+                    epoch: grant.epoch,
                     serial: handle.serial(),
                 }
                 .to_string()
@@ -179,6 +174,7 @@ async fn check(
 
     let app = authenticator.known_app(grant.app.as_deref())?;
     let user = scope::stored(app.as_ref().map(|app| &*app.id), &grant.user);
+    // A decision of the service is new, so earlier revocations do not apply to it.
     if authenticator.auth_service.is_none()
         && is_revoked(&authenticator.replica, &user, grant.issued_ms)
     {

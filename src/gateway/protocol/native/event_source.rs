@@ -98,6 +98,7 @@ pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<B
     let headers = response.headers_mut();
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = origin {
+        // The origin has passed `check_page`. Browsers accept no `*` together with credentials.
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(
             header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
@@ -133,11 +134,10 @@ async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
         .get("last-event-id")
         .filter(|id| !id.is_empty());
     let last_id = last_id.map(|id| String::from_utf8_lossy(id.as_bytes()));
-    if last_id
-        .as_ref()
-        .is_some_and(|id| id.starts_with(FINAL_PREFIX))
+    if let Some(id) = &last_id
+        && id.starts_with(FINAL_PREFIX)
     {
-        // A cache would answer a new page with this status, too.
+        // 204 stops `EventSource`. A cache would answer a new page with this status, too.
         return (
             StatusCode::NO_CONTENT,
             [(header::CACHE_CONTROL, "no-store")],
@@ -223,6 +223,7 @@ async fn admit(
     let coding = BodyCoding::of(request.version());
     let mut headers = HeaderMap::new();
     let response = taking_over(coding.begin(&mut headers, &start), move |mut socket| {
+        // Such a client answers no ping, so only TCP can notice that it is gone.
         if !posts {
             socket.limit_unacknowledged(native.driver.limits().write_stall);
         }
@@ -276,11 +277,8 @@ pub(super) fn restore_positions(
         id.position(key)
             .filter(|found| found.is_some() || view.stream(kind, name).is_some())
     };
-    recovery.inbox_since = recovery.inbox_since.or(since(
-        StreamKey::INBOX,
-        StreamKind::Inbox,
-        &*handle.client.user,
-    ));
+    let inbox_since = since(StreamKey::INBOX, StreamKind::Inbox, &*handle.client.user);
+    recovery.inbox_since = recovery.inbox_since.or(inbox_since);
     for topic in topics {
         if let Some(position) = since(key_of(topic), StreamKind::Topic, topic) {
             recovery

@@ -47,10 +47,8 @@ pub(crate) fn take(
             false,
         );
     }
-    if let Some(user) = users
-        .iter()
-        .find(|user| begins && !handle.permissions.may_follow(user))
-    {
+    let is_forbidden = |user: &&String| !handle.permissions.may_follow(user);
+    if begins && let Some(user) = users.iter().find(is_forbidden) {
         let why = format!(
             "the token does not allow following {user:?}; its claim `follow` lists the allowed users"
         );

@@ -50,11 +50,7 @@ pub(super) fn admit(
             "a user is 1 to {USER_BYTES_MAX} bytes of text without control characters"
         )));
     }
-    if query
-        .device
-        .as_deref()
-        .is_some_and(|device| !is_optional_name(device))
-    {
+    if !query.device.as_deref().is_none_or(is_optional_name) {
         return Err(bad(
             "a device is at most 128 bytes of text without control characters",
         ));
@@ -68,11 +64,8 @@ pub(super) fn admit(
             CHANNEL_BYTES_MAX
         }
     };
-    if !query
-        .topics
-        .iter()
-        .all(|topic| is_user(topic) && topic.len() <= bytes_max())
-    {
+    let is_valid = |topic: &String| is_user(topic) && topic.len() <= bytes_max();
+    if !query.topics.iter().all(is_valid) {
         return Err(bad(&bad_topic(bytes_max())));
     }
 
@@ -200,10 +193,9 @@ impl UpgradeQuery {
         } = self;
 
         // A client repeats the rest of its URL, so `last` there is no new wish.
-        options.recovery.returning = options
-            .recovery
-            .returning
-            .or(resume.is_some().then_some(true));
+        if resume.is_some() {
+            options.recovery.returning.get_or_insert(true);
+        }
         let resume = resume.map(|token| ResumeFrom { token, seq });
 
         ConnectRequest {

@@ -98,6 +98,7 @@ fn parse(body: &[u8]) -> Result<(String, ClientPost), Refusal> {
     })?;
 
     let frames = frames.unwrap_or_default();
+    // 0 is never too early for a mailbox. A close keeps its number, so that it overtakes no frames.
     let first = match first {
         _ if frames.is_empty() && close.is_none() => 0,
         Some(first @ 1..) => first,

@@ -114,13 +114,11 @@ impl Publisher {
             .ok_or_else(SubscriptionError::too_early)?
             .epoch;
         let id = request.id.take();
-        let push = request.into_push(
-            user,
-            ConnectionId {
-                epoch,
-                serial: handle.serial(),
-            },
-        );
+        let connection = ConnectionId {
+            epoch,
+            serial: handle.serial(),
+        };
+        let push = request.into_push(user, connection);
 
         let on_result = move |handle: &Handle, result| {
             if let Some(frame) = answer(id, result) {
@@ -141,10 +139,8 @@ impl Publisher {
 }
 
 /// Checks the names, and the right of the client.
-fn check(
-    handle: &Handle,
-    PublishRequest { topic, event, .. }: &PublishRequest,
-) -> Result<(), SubscriptionError> {
+fn check(handle: &Handle, request: &PublishRequest) -> Result<(), SubscriptionError> {
+    let PublishRequest { topic, event, .. } = request;
     let app = scope::app_of(&handle.client.user);
     if !scope::is_topic(app, topic) {
         return Err(SubscriptionError::new(

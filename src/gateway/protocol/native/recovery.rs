@@ -37,6 +37,12 @@ pub(super) struct AnsweredCheck {
 pub(super) struct Checks(Option<Box<FuturesUnordered<BoxFuture<'static, Box<AnsweredCheck>>>>>);
 
 impl Checks {
+    fn has_room(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_none_or(|running| running.len() < CHECKS_MAX)
+    }
+
     /// Begins the checks that are due. Ready with an answer when the socket has taken the messages
     /// of the one before.
     pub(super) fn poll(
@@ -45,10 +51,7 @@ impl Checks {
         handle: &Arc<Handle>,
         cx: &mut Context<'_>,
     ) -> Poll<Box<AnsweredCheck>> {
-        while self
-            .0
-            .as_ref()
-            .is_none_or(|running| running.len() < CHECKS_MAX)
+        while self.has_room()
             && let Some(check) = handle.next_check()
         {
             let streams = Arc::clone(streams);
@@ -80,8 +83,10 @@ impl Checks {
 pub(super) fn apply(
     peers: &PeerContext,
     handle: &Handle,
-    AnsweredCheck { check, finding }: AnsweredCheck,
+    answered: AnsweredCheck,
 ) -> Vec<StreamNotice> {
+    let AnsweredCheck { check, finding } = answered;
+
     // A service may have unsubscribed the client during the read.
     let finding = if peers.streams.is_subscribed(handle, &check.name) {
         finding
@@ -180,13 +185,8 @@ pub(super) async fn begin(
             start(request.start_of_topic(name), past.may_have(topic)),
         )
     });
-    let of_inbox = (
-        INBOX.into(),
-        start(
-            request.start_of_inbox(),
-            !matches!(past, PastStreams::Nothing),
-        ),
-    );
+    let had_inbox = !matches!(past, PastStreams::Nothing);
+    let of_inbox = (INBOX.into(), start(request.start_of_inbox(), had_inbox));
     let openings = streams
         .openings(handle, of_topics.chain([of_inbox]).collect())
         .await;
@@ -195,12 +195,10 @@ pub(super) async fn begin(
 
     // With these places in the id of its `welcome`, a client that leaves at once needs no gap.
     if let Some(id) = id {
-        for StreamOpening { name, place, .. } in &openings {
-            if let Place::At(position) = place {
-                id.set_position(
-                    StreamKey::of(Some(&**name).filter(|name| *name != INBOX)),
-                    Some(*position),
-                );
+        for opening in &openings {
+            if let Place::At(position) = &opening.place {
+                let topic = Some(&*opening.name).filter(|name| *name != INBOX);
+                id.set_position(StreamKey::of(topic), Some(*position));
             }
         }
     }

@@ -33,9 +33,11 @@ impl RecoveryRequest {
     pub(crate) fn take(&mut self, name: &str, value: &str) {
         let value = value.trim();
         self.names_a_start |= matches!(name, "since" | "last");
+        if value.is_empty() {
+            return;
+        }
 
         match name {
-            _ if value.is_empty() => {}
             "recover" => self.recover = Some(is_true(value)),
             "returning" => self.returning = Some(is_true(value)),
             "inbox_since" => self.inbox_since = Some(value.parse().ok()),

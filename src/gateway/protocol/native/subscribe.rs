@@ -64,34 +64,31 @@ pub(crate) async fn take(
         .filter(|topic| !handle.may_subscribe(topic))
         .cloned()
         .collect();
-    if let Err(refusal) = authorize(
+    let authorized = authorize(
         &native.authenticator,
         handle,
         &beyond,
         token.as_deref(),
         id.as_deref(),
-    )
-    .await
-    {
+    );
+    if let Err(refusal) = authorized.await {
         return refusal;
     }
 
     let shown = if presence { &topics[..] } else { &[] };
-    let Some(places) = shown
+    let places: Option<Vec<_>> = shown
         .iter()
         .map(|topic| context.presence.place_of(topic))
-        .collect::<Option<Vec<_>>>()
-    else {
+        .collect();
+    let Some(places) = places else {
         return answer_frame(id, Err(SubscriptionError::too_much_presence()));
     };
 
     let openings = recovery::openings(&context.streams, handle, &recovery, &topics).await;
-    let mut subscribe = match UnconfirmedSubscription::enter(
-        &context.table,
-        Arc::clone(handle),
-        topics,
-        Requester::Client(id.clone()),
-    ) {
+    let requester = Requester::Client(id.clone());
+    let entered =
+        UnconfirmedSubscription::enter(&context.table, Arc::clone(handle), topics, requester);
+    let mut subscribe = match entered {
         Ok(subscribe) if presence => subscribe.then(show(&context.presence, places)),
         Ok(subscribe) => subscribe,
         Err(why) => return answer_frame(id, Err(why)),
@@ -99,10 +96,9 @@ pub(crate) async fn take(
     // This task also writes the pushes, so none passes before its cursor exists.
     subscribe.streams = handle.open_streams(openings);
 
-    handle.decide(
-        &decided(handle, &subscribe.added, TopicDecision::Unsubscribed),
-        None,
-    );
+    // The client's own request overrides an earlier unsubscription by a service.
+    let overridden = decided(handle, &subscribe.added, TopicDecision::Unsubscribed);
+    handle.decide(&overridden, None);
     handle.decide(&beyond, Some(TopicDecision::Authorized));
     submit(&context.table, &context.commands, subscribe);
     None
@@ -124,10 +120,11 @@ async fn authorize(
     let asks_service =
         authenticator.auth_service.is_some() && handle.permissions.asks_on_subscribe();
     if !refused.is_empty() && (token.is_some() || asks_service) {
-        match credentials::check_while_open(authenticator, handle, token, &refused)
-            .await
-            .ok_or(None)?
-        {
+        let checked = credentials::check_while_open(authenticator, handle, token, &refused).await;
+        let Some(checked) = checked else {
+            return Err(None);
+        };
+        match checked {
             Ok(grant) => refused.retain(|topic| !grant.rights.may_subscribe(topic)),
             // The client has shown no credentials, so only the topic can be wrong.
             Err(denied) if token.is_none() && denied.kind != AdmissionErrorKind::Temporary => {}

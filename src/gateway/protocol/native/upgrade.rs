@@ -104,6 +104,7 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
     let driver = &state.native.driver;
     driver.admission.await_lease().await;
 
+    // Credentials in the request are checked now, while a refusal can still have an HTTP status.
     let admitted = match admit(&state, &request) {
         Ok((mut arrival, accept)) if arrival.request.connect.is_identified() => {
             opening::authenticate(&state.native, &mut arrival.request)
@@ -120,6 +121,7 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
             driver.tasks.run(async move {
                 // The client may disconnect before the upgrade is complete.
                 let Ok(stream) = upgraded.await else { return };
+                // The block keeps the wider limits out of the task's memory.
                 let socket = {
                     let limits = native.driver.limits();
                     let connect = &arrival.request.connect;
@@ -173,7 +175,10 @@ fn check_protocols(
     }
 
     if state.unknown_protocol.is_due() {
-        tracing::warn!(%address, "a client was refused because it offers subprotocols without {SUBPROTOCOL}");
+        tracing::warn!(
+            %address,
+            "a client was refused because it offers subprotocols without {SUBPROTOCOL}"
+        );
     }
     let why =
         format!("this gateway supports only the subprotocol {SUBPROTOCOL}; offer that one or none");

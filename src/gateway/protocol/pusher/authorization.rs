@@ -127,19 +127,22 @@ pub(super) fn subscription(
         kind => kind,
     };
 
-    let text = data.map_or_else(
-        || format!("{socket_id}:{channel}"),
-        |data| format!("{socket_id}:{channel}:{data}"),
-    );
+    let text = match data {
+        Some(data) => format!("{socket_id}:{channel}:{data}"),
+        None => format!("{socket_id}:{channel}"),
+    };
     check(app, &text, request.auth.as_deref().unwrap_or_default())?;
     if kind != ChannelKind::Presence {
         return Ok(None);
     }
 
-    let data: Option<ChannelData> = data.map(|data| parse("channel_data", data)).transpose()?;
-    let named = data
-        .map(|data| User::new(&data.user_id, data.user_info.as_deref()))
-        .transpose()?;
+    let named = match data {
+        Some(data) => {
+            let data: ChannelData = parse("channel_data", data)?;
+            Some(User::new(&data.user_id, data.user_info.as_deref())?)
+        }
+        None => None,
+    };
     let user = named
         .as_ref()
         .or(signed_in)

@@ -147,6 +147,7 @@ fn notify_viewers(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
         }))
     };
 
+    // Viewers whose own user has not changed share one notice.
     let all = without(None);
     let users: BTreeSet<&str> = of_users.iter().map(|(user, _)| *user).collect();
     for Viewer { handle, user } in viewers.values() {

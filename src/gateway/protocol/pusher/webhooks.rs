@@ -132,6 +132,8 @@ impl WebhookQueues {
                 let exists = present
                     .is_some_and(|app| app.webhooks.iter().any(|it| receiver_key(it) == key));
 
+                // `post` counts events under this lock, so none enters a queue that is removed as
+                // idle.
                 let mut queues = queues.lock();
                 let is_replaced = queues
                     .get(&name)

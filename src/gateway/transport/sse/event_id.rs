@@ -100,6 +100,7 @@ impl EventId {
     pub(crate) fn set_position(&mut self, stream: StreamKey, position: Option<Position>) {
         self.positions.retain(|(key, _)| *key != stream);
         if let Some(position) = position {
+            // Every event stream keeps an id, so the list gets no spare capacity.
             self.positions.reserve_exact(1);
             self.positions.push((stream, position));
         }

@@ -94,6 +94,7 @@ impl Queue {
             return PostOutcome::Full;
         }
 
+        // A client repeats a post whose answer it has missed, so some frames may be taken already.
         let waiting = self.events.len();
         let new = frames
             .into_iter()
@@ -105,6 +106,7 @@ impl Queue {
         if let Some(code) = close {
             self.events.push_back(SocketEvent::Closed(Some(code)));
         }
+        // A post without anything new is still a sign of life.
         if self.events.len() == waiting {
             self.events.push_back(SocketEvent::Control);
         }
@@ -138,6 +140,7 @@ impl Mailbox {
             return Poll::Ready(event);
         }
 
+        // Frees the buffer, which an idle client would otherwise keep.
         queue.events = VecDeque::new();
         queue.reader = Some(context.waker().clone());
         Poll::Pending

@@ -108,6 +108,7 @@ pub(crate) fn opening(retry: Duration, id: Option<&EventId>, frame: Option<&str>
 fn add_event(bytes: &mut Vec<u8>, parts: &[&[u8]]) {
     bytes.extend_from_slice(b"data: ");
     for mut rest in parts.iter().copied() {
+        // Line breaks are rare, and `contains` rules them out faster than the search below.
         if rest.contains(&b'\n') || rest.contains(&b'\r') {
             while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
                 lines::append_json(bytes, &rest[..end]);
@@ -162,6 +163,7 @@ fn fields_of<'a>(
             FrameLabel::Seq(seq) => id.set_seq(*seq),
             FrameLabel::Position(stream, position) => id.set_position(*stream, *position),
             FrameLabel::Goodbye(code, after) if close::reconnect(*code) => {
+                // The hundreds of a close code say when to reconnect.
                 let is_at_once = code / 100 == CloseCode::Drain.code() / 100;
                 let delay = if is_at_once {
                     random::jittered(RETRY_AT_ONCE, 0.5)
@@ -271,6 +273,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
     }
 
     async fn linger(&mut self, within: Duration) {
+        // Posts are refused from now on, because nobody would read them.
         self.mailbox = None;
         let deadline = Deadline::after(within);
         if let Ok(Ok(())) = deadline.limit(self.end_body()).await {

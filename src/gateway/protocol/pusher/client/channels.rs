@@ -100,7 +100,7 @@ impl Channels {
         self.sorted
             .iter()
             .filter_map(|channel| Membership::of(channel.membership.as_deref()?))
-            .any(|of| of.user == user)
+            .any(|member| member.user == user)
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {
@@ -110,6 +110,7 @@ impl Channels {
     /// Adds a new channel without frames.
     fn insert(&mut self, channel: Channel) {
         let (Ok(at) | Err(at)) = self.position(scope::bare(&channel.topic));
+        // Grows by a quarter instead of doubling, because every client keeps this list.
         if self.sorted.len() == self.sorted.capacity() {
             self.sorted.reserve_exact(1 + self.sorted.len() / 4);
         }
@@ -131,19 +132,14 @@ impl Client<'_> {
     ) -> Step {
         let name = &request.channel;
         if self.channels.get(name).is_some() {
-            return send(
-                connection,
-                &frames::error(None, &format!("Existing subscription to channel {name}")),
-            )
-            .await;
+            let frame = frames::error(None, &format!("Existing subscription to channel {name}"));
+            return send(connection, &frame).await;
         }
 
-        let entered = match authorization::subscription(
-            &self.app,
-            &self.socket_id,
-            self.user.as_deref(),
-            request,
-        ) {
+        let signed_in = self.user.as_deref();
+        let authorized =
+            authorization::subscription(&self.app, &self.socket_id, signed_in, request);
+        let entered = match authorized {
             // Events to a user follow the sign-in.
             Ok(_) if name.starts_with(USER_CHANNEL) => {
                 return send(connection, &frames::subscribed(name, None)).await;
@@ -157,6 +153,7 @@ impl Client<'_> {
                     let pin = pin.insert(Box::new(
                         replica.pin_topic(&scope::scoped(member.app, name)),
                     ));
+                    // After a timeout, `enter` admits the client without counting the members.
                     let _ =
                         Box::pin(Deadline::after(MEMBERS_WITHIN).limit(replica.until_held(pin)))
                             .await;
@@ -240,6 +237,7 @@ impl Client<'_> {
         connection: &mut Connection<'_>,
         confirmation: Confirmation,
     ) -> Step {
+        // This moves queued events into the pending channel, so that `has_event` counts them.
         connection.write_queued(self).await?;
 
         let activate = |channel: &mut Channel| match channel.phase {
@@ -250,14 +248,15 @@ impl Client<'_> {
             _ => None,
         };
         let topic = &confirmation.topic;
-        let Some((
-            Phase::Pending {
-                frames: waiting,
-                has_event,
-                ..
-            },
-            membership,
-        )) = self.channels.change(scope::bare(topic), activate).flatten()
+        let activated = self.channels.change(scope::bare(topic), activate).flatten();
+        let Some((former_phase, membership)) = activated else {
+            return Ok(());
+        };
+        let Phase::Pending {
+            frames: waiting,
+            has_event,
+            ..
+        } = former_phase
         else {
             return Ok(());
         };
@@ -270,18 +269,16 @@ impl Client<'_> {
             None => frames::subscribed(name, None),
         });
 
-        match confirmation.cached {
-            // An event since the subscription replaces the cached one.
-            _ if has_event || !is_cache(name) => {}
-            Some(cached) => {
+        // An event since the subscription replaces the cached one.
+        if !has_event && is_cache(name) {
+            if let Some(cached) = confirmation.cached {
                 if let Some(event) = frames::event(&cached.message, None) {
                     out.parts(&[&event]);
                 }
                 self.channels.change(name, |channel| {
                     channel.phase = Phase::Replayed((*cached.message.id).into())
                 });
-            }
-            None => {
+            } else {
                 out.text(&frames::cache_miss(name));
                 pusher
                     .webhooks
@@ -361,6 +358,7 @@ async fn settle(
         .await
         .map_err(|_| failed())?;
 
+    // The confirmation lists the members, so the replica needs them as of this revision.
     if is_member {
         let deadline = Deadline::after(peers.settings.registrar.register_wait);
         let mut pin = peers.replica.pin_topic(&topic);

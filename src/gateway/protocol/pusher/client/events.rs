@@ -64,12 +64,9 @@ impl Client<'_> {
         } = event;
         let pusher = self.pusher;
 
-        let Some(membership) = self
-            .channels
-            .get(channel)
-            .map(|channel| channel.membership.clone())
-        else {
-            return Err(EventRefusal::NotSubscribed(channel.clone()));
+        let membership = match self.channels.get(channel) {
+            Some(subscribed) => subscribed.membership.clone(),
+            None => return Err(EventRefusal::NotSubscribed(channel.clone())),
         };
         self.check(event)?;
 
@@ -131,11 +128,9 @@ impl Client<'_> {
         if event.data.len() > bytes_max as usize {
             return Err(EventRefusal::TooLarge(bytes_max));
         }
-        if rate > 0
-            && !self
-                .event_rate
-                .take(rate, rate, self.pusher.driver.now_ms())
-        {
+
+        let driver = &self.pusher.driver;
+        if rate > 0 && !self.event_rate.take(rate, rate, driver.now_ms()) {
             return Err(EventRefusal::RateLimited(rate));
         }
         Ok(())

@@ -160,6 +160,7 @@ impl Protocol<Socket> for Client<'_> {
             connected_at_ms: clock::wall_ms(),
         };
 
+        // The extra second lets the ping of the client arrive first.
         let liveness = Liveness::expected(
             Duration::from_secs(activity_timeout_s(limits) + 1),
             limits.pong_timeout,
@@ -178,6 +179,7 @@ impl Protocol<Socket> for Client<'_> {
         _: GrantNotice,
         frames: &mut Frames,
     ) -> Step {
+        // The protocol can't change a socket id, so the client hears only of its first grant.
         if self.socket_id.is_empty() {
             self.refresh_app()?;
             self.socket_id = socket_id(connection_id(handle));
@@ -189,8 +191,13 @@ impl Protocol<Socket> for Client<'_> {
         Ok(())
     }
 
-    fn add_push(&mut self, of: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
-        self.add_event(of, push, frames).is_some()
+    fn add_push(
+        &mut self,
+        registration: &Handle,
+        push: OutgoingPush<'_>,
+        frames: &mut Frames,
+    ) -> bool {
+        self.add_event(registration, push, frames).is_some()
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {

@@ -19,18 +19,18 @@ impl Client<'_> {
     /// does not get it.
     pub(super) fn add_event(
         &mut self,
-        of: &Handle,
+        registration: &Handle,
         push: OutgoingPush<'_>,
         out: &mut Frames,
     ) -> Option<()> {
         let publication = push.publication?;
         let own;
         let message = &publication.message;
-        let event = if of.is_alias() {
+        let event = if registration.is_alias() {
             // The libraries ignore channels to which a service has subscribed their user, and
             // events to a user who has not signed in.
             let user = self.user.as_ref().filter(|user| {
-                *user.id == *scope::bare(&of.client.user) && !push.tail.is_shared()
+                *user.id == *scope::bare(&registration.client.user) && !push.tail.is_shared()
             })?;
             own = frames::event(message, Some(&user.id))?;
             &own
@@ -57,6 +57,7 @@ impl Client<'_> {
                 return;
             }
 
+            // The cache may have had this event before its push arrived.
             let is_replayed = matches!(phase, Phase::Replayed(id) if **id == *message.id);
             *phase = Phase::Active;
             if !is_replayed {
