@@ -78,6 +78,7 @@ impl<V: View, L: Local> Router<V, L> {
         let mut is_confirmed = context.is_confirmed();
         let mut before = self.resolve_gateways(requests).await;
 
+        // Later pushes would overtake a second attempt, so the read for it comes first.
         let is_followed = context.run.is_some() || requests.len() > 1;
         if is_followed && !is_confirmed && before.iter().any(|at| at.value.is_empty()) {
             is_confirmed = self.confirm_miss(context).await;
@@ -198,20 +199,12 @@ impl<V: View, L: Local> Router<V, L> {
         request: &PushRequest,
         mut found: impl Iterator<Item = TopicSessions>,
     ) -> AtRevision<Vec<Gateway>> {
-        let rate = u64::from(request.rate_per_s);
-        let part = |share: u64, of: u64| match rate {
-            0 => 0,
-            rate => u32::try_from(rate * share / of.max(1))
-                .unwrap_or(u32::MAX)
-                .max(1),
-        };
-
         match &request.target {
             Target::Topic(_) => {
                 let TopicSessions {
                     sessions, revision, ..
                 } = found.next().expect("the request has a topic");
-                let rate_per_s = part(1, sessions.len() as u64);
+                let rate_per_s = share_of_rate(request.rate_per_s, 1, sessions.len() as u64);
                 let gateway = |(epoch, session)| Gateway::new(epoch, session, rate_per_s, revision);
                 AtRevision {
                     value: sessions.into_iter().map(gateway).collect(),
@@ -230,39 +223,36 @@ impl<V: View, L: Local> Router<V, L> {
                     revision,
                 }
             }
-            _ => {
-                // A replica may change between full and partial during the read.
-                let held_all = self.view.holds_all();
-                let AtRevision {
-                    mut value,
-                    revision,
-                } = self.view.sessions();
-                let holds_all = held_all && self.view.holds_all();
+            _ => self.gateways_of_app(request),
+        }
+    }
 
-                value.retain(|live| live.session.serves(app_of(request)));
-                if holds_all {
-                    // A gateway that can't be reached does not matter if it has no connections.
-                    value.retain(|live| {
-                        live.connections > 0 || live.session.addresses.peer.is_some()
-                    });
-                }
+    /// Gateways that may have recipients of a push to all clients.
+    fn gateways_of_app(&self, request: &PushRequest) -> AtRevision<Vec<Gateway>> {
+        // A replica may change between full and partial during the read.
+        let held_all = self.view.holds_all();
+        let AtRevision {
+            value: mut sessions,
+            revision,
+        } = self.view.sessions();
+        let holds_all = held_all && self.view.holds_all();
 
-                // Only a full view knows the number of connections of each gateway.
-                let counts =
-                    holds_all.then(|| value.iter().map(|live| live.connections).sum::<u64>());
-                let everybody = value.len() as u64;
-                let gateway = |live: SessionLoad| {
-                    let rate_per_s = match counts {
-                        Some(all) => part(live.connections, all),
-                        None => part(1, everybody),
-                    };
-                    Gateway::new(live.epoch, live.session, rate_per_s, revision)
-                };
-                AtRevision {
-                    value: value.into_iter().map(gateway).collect(),
-                    revision,
-                }
-            }
+        sessions.retain(|live| live.session.serves(app_of(request)));
+        if holds_all {
+            // A gateway that can't be reached does not matter if it has no connections.
+            sessions.retain(|live| live.connections > 0 || live.session.addresses.peer.is_some());
+        }
+
+        // Only a full view knows the number of connections of each gateway.
+        let weight = |live: &SessionLoad| if holds_all { live.connections } else { 1 };
+        let total: u64 = sessions.iter().map(weight).sum();
+        let gateway = |live: SessionLoad| {
+            let rate_per_s = share_of_rate(request.rate_per_s, weight(&live), total);
+            Gateway::new(live.epoch, live.session, rate_per_s, revision)
+        };
+        AtRevision {
+            value: sessions.into_iter().map(gateway).collect(),
+            revision,
         }
     }
 
@@ -291,6 +281,7 @@ pub(super) fn sort_by_gateway(attempts: &[Attempt<'_>]) -> Batch<GatewayBatch> {
         for (gateway, _) in &attempt.gateways {
             let batch = GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session);
             gateway.add_deliveries(attempt.request, &mut batch.deliveries);
+            // A list of topics can add several deliveries, which all belong to this push.
             batch.positions.resize(batch.deliveries.len(), position);
         }
     }
@@ -365,6 +356,16 @@ fn gateways_of_list(topics: Vec<TopicSessions>) -> AtRevision<Vec<Gateway>> {
         value: gateways.into_values().collect(),
         revision,
     }
+}
+
+/// Share of a gateway in the rate of a broadcast. Only a rate of 0, which sets no limit, gives 0.
+fn share_of_rate(rate_per_s: u32, weight: u64, total: u64) -> u32 {
+    if rate_per_s == 0 {
+        return 0;
+    }
+
+    let share = u64::from(rate_per_s) * weight / total.max(1);
+    u32::try_from(share).unwrap_or(u32::MAX).max(1)
 }
 
 /// App of a push to all clients or to a session.
@@ -551,6 +552,7 @@ impl Progress {
             .map(|(gateway, _)| process(gateway))
             .collect();
 
+        // If no gateway has got the message, no client can get it twice.
         let is_first = self.results.is_empty();
         let again = |gateway: &Gateway| {
             let resolved = if is_first { gateway.resolved } else { first };
@@ -641,7 +643,12 @@ impl Progress {
         results.sort_by_key(|receipt| (receipt.has_arrived(), receipt.reply.is_none()));
         results.truncate(RESULTS_MAX);
 
-        tracing::trace!(target = ?request.target, totals.delivered, totals.failed, "a broadcast was sent");
+        tracing::trace!(
+            target = ?request.target,
+            totals.delivered,
+            totals.failed,
+            "a broadcast was sent"
+        );
         Ok(PushReport {
             revision,
             results,

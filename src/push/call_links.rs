@@ -67,10 +67,12 @@ impl CallLinks {
         let peer = GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?;
         let link = self.links.open(&peer, None).await?;
 
-        let wait = match &session.attachment {
-            _ if link.version() < CALLS => WAIT_AT_EARLIER_RELEASE,
-            Some(_) => WAIT_AT_PROCESS,
-            None => WAIT_AT_GATEWAY,
+        let wait = if link.version() < CALLS {
+            WAIT_AT_EARLIER_RELEASE
+        } else if session.attachment.is_some() {
+            WAIT_AT_PROCESS
+        } else {
+            WAIT_AT_GATEWAY
         };
         let wait = random::jittered(wait, 0.2);
         let ask = GatewayAsk::Presence {
@@ -79,6 +81,7 @@ impl CallLinks {
             timeout_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX),
         };
 
+        // Such a gateway knows no cancellation, so it gets a plain query.
         if link.version() < CALLS {
             return self
                 .links

@@ -120,9 +120,13 @@ impl<'a> PushBody<'a> {
 
         let mut topics: Vec<_> = topics_of(message, filter).collect();
         let all = topics.is_empty();
-        let is_single = topics.len() == 1;
+        let topic = if topics.len() == 1 {
+            topics.pop()
+        } else {
+            None
+        };
         Self {
-            topic: topics.pop_if(|_| is_single),
+            topic,
             topics,
             all,
             devices: filter.devices.iter().map(|device| &**device).collect(),
@@ -137,8 +141,8 @@ impl<'a> PushBody<'a> {
         }
     }
 
-    /// Adds `ack` and `timeout_ms`, which a `deliver_url` gets only with `ack` `client`, unless they
-    /// are the usual ones. A process can then answer in time for the others when one client is slow.
+    /// Adds `ack` and `timeout_ms` unless they are the usual ones, so that a process can answer in
+    /// time when one client is slow. A `deliver_url` gets them only with `ack` `client`.
     pub(crate) fn with_ack_and_timeout(self, message: &Message) -> Self {
         let timeout_ms =
             (message.timeout_ms != USUAL_TIMEOUT_MS).then(|| answer_ms(message.timeout_ms));
@@ -270,6 +274,7 @@ impl BroadcastAnswer {
 
         BroadcastTotals {
             delivered,
+            // A write without the acknowledgement that the sender wants counts as failed.
             failed: cut(self.failed) + written - delivered,
             excepted: cut(self.excepted),
             reply_errors: self.reply_errors.min(self.acked).min(delivered),

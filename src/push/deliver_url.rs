@@ -109,10 +109,11 @@ impl Posts<'_> {
         let mut results = Batch::new();
         let mut is_lost = false;
 
-        while let Some(part) = deliveries
-            .split_off(..fitting(deliveries))
-            .filter(|part| !part.is_empty())
-        {
+        while !deliveries.is_empty() {
+            let (part, rest) = deliveries.split_at(fitting_count(deliveries));
+            deliveries = rest;
+
+            // A request without an answer may still arrive, and no later one may overtake it.
             let answered = if is_lost {
                 Err(self.fail(part, Failure::Unreachable))
             } else {
@@ -137,6 +138,7 @@ impl Posts<'_> {
         let BatchBody::<&RawValue> { batch } = self.read(serde_json::from_slice(&answer))?;
 
         let result = |(position, delivery)| {
+            // A missing answer fails like one that can't be read.
             let answer = batch
                 .get(position)
                 .map_or("", |answer: &&RawValue| answer.get());
@@ -171,7 +173,13 @@ impl Posts<'_> {
     fn read<T>(&self, answer: serde_json::Result<T>) -> Result<T, DeliveryFailure> {
         answer.map_err(|error| {
             let url = without_secrets(self.url);
-            log_traced!(DEBUG, self.trace, url, %error, "a deliver_url gave an answer that can't be read");
+            log_traced!(
+                DEBUG,
+                self.trace,
+                url,
+                %error,
+                "a deliver_url gave an answer that can't be read"
+            );
             DeliveryFailure::NoAnswer
         })
     }
@@ -196,8 +204,8 @@ impl Posts<'_> {
     }
 }
 
-/// Number of deliveries that the next request takes.
-fn fitting(deliveries: &[Delivery]) -> usize {
+/// Number of deliveries that the next request takes. The first one fits at any size.
+fn fitting_count(deliveries: &[Delivery]) -> usize {
     let mut bytes = 0;
     let has_room = |next: &&Delivery| {
         let before = bytes;
@@ -263,7 +271,13 @@ pub(crate) async fn post(
             }
         }
         Err(error) => {
-            log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url did not answer");
+            log_traced!(
+                DEBUG,
+                trace,
+                url = without_secrets(url),
+                %error,
+                "a deliver_url did not answer"
+            );
             match error {
                 ClientError::TooLarge { .. } => Ok(None),
                 ClientError::Url { .. } | ClientError::Forbidden { .. } => Err(Failure::Unusable),

@@ -71,6 +71,7 @@ async fn collect_rest(
     }
 
     loop {
+        // Results that are ready together share one report, which leaves before the next wait.
         let next = match open.next().now_or_never() {
             Some(next) => next,
             None => {

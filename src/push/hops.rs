@@ -22,11 +22,11 @@ pub(super) fn sending(
     by: &str,
 ) {
     let Some(trace) = trace else { return };
-    for Delivery { message, .. } in deliveries {
+    for delivery in deliveries {
         log_hop!(
             PUSH_LOG,
             trace,
-            message_id = &*message.id,
+            message_id = &*delivery.message.id,
             gateway,
             by,
             "sending a push"
@@ -43,12 +43,13 @@ pub fn handled(
     results: &[DeliveryResult],
 ) {
     let Some(trace) = trace else { return };
-    for (Delivery { message, to, .. }, result) in deliveries.iter().zip(results) {
-        let result = || Counts::of_delivery(to, result).text();
+    for (delivery, result) in deliveries.iter().zip(results) {
+        // The text is built only if the line is logged.
+        let result = || Counts::of_delivery(&delivery.to, result).text();
         log_hop!(
             PUSH_LOG,
             trace,
-            message_id = &*message.id,
+            message_id = &*delivery.message.id,
             from,
             result = result(),
             "handled a push"
@@ -130,12 +131,15 @@ struct Counts(BTreeMap<&'static str, u64>);
 
 impl Counts {
     fn of_delivery(to: &Recipients, result: &DeliveryResult) -> Self {
-        let word = |receipt: &Receipt| match to {
-            _ if receipt.moved_to.is_some() => "moved",
-            Recipients::Detached(of) if !of.may_wait && receipt.status == TargetStatus::Queued => {
+        let is_notice = matches!(to, Recipients::Detached(detached) if !detached.may_wait);
+        let word = |receipt: &Receipt| {
+            if receipt.moved_to.is_some() {
+                "moved"
+            } else if is_notice && receipt.status == TargetStatus::Queued {
                 "missed"
+            } else {
+                status_word(receipt.status)
             }
-            _ => status_word(receipt.status),
         };
 
         let mut counts = Self::default();

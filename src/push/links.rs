@@ -213,8 +213,9 @@ impl Links {
 
         // No part may overtake one that is lost or late.
         while !deliveries.is_empty() && !results.last().is_some_and(is_lost) {
-            let (part, rest) = deliveries.split_at(fitting(deliveries));
+            let (part, rest) = deliveries.split_at(fitting_count(deliveries));
             let end = results.len() + part.len();
+            // Later pushes may follow only when the last part is in the link.
             let entered = entered.take_if(|_| rest.is_empty());
             // The indexes of early results are those of their frame.
             let on_early = on_early.filter(|_| results.is_empty());
@@ -254,6 +255,7 @@ impl Links {
             return;
         }
 
+        // All frames leave before the first wait for an answer, so they share one round trip.
         let mut frames = Batch::new();
         for part in LinkRequest::split(version, deliveries) {
             let address = |batch: &mut DeliveryBatch| {
@@ -299,6 +301,7 @@ async fn results_of(
     let mut known = EarlyResults::new();
     let pass_on = |answer: LinkAnswer| {
         let mut early = answer.early_results().cloned().unwrap_or_default();
+        // These indexes come from another process.
         early.retain(|(index, _)| *index < deliveries.len());
         known.extend_from_slice(&early);
         if let Some(on_early) = on_early {
@@ -338,7 +341,7 @@ fn lost_with_carrier(delivery: &Delivery) -> DeliveryResult {
 }
 
 /// Number of deliveries that the next frame takes, at least one.
-fn fitting(deliveries: &[Delivery]) -> usize {
+fn fitting_count(deliveries: &[Delivery]) -> usize {
     let mut connections = 0;
     let mut bytes = 0;
     let has_room = |next: &&Delivery| {
@@ -454,6 +457,7 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
 
     async fn renew(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
         let slot = self.slot(to);
+        // The lock is held during the connect, so that concurrent callers share one attempt.
         let state = &mut *slot.state.lock().await;
 
         let is_usable = match state {
@@ -501,11 +505,13 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     /// that those of former gateways do not pile up.
     fn slot(&self, to: &GatewayPeer) -> Arc<Slot<A>> {
         let is_needed = |slot: &Arc<Slot<A>>| {
-            Arc::strong_count(slot) > 1
-                || slot
-                    .state
-                    .try_lock()
-                    .is_ok_and(|s| matches!(&*s, State::Open(l) if l.is_open()))
+            // A caller that holds the slot may be opening its link.
+            if Arc::strong_count(slot) > 1 {
+                return true;
+            }
+            slot.state
+                .try_lock()
+                .is_ok_and(|state| matches!(&*state, State::Open(link) if link.is_open()))
         };
 
         loop {
@@ -556,7 +562,7 @@ mod tests {
         let frame = encode(&LinkRequest::new(
             TAGGED_FRAMES,
             1,
-            &all[..fitting(&all)],
+            &all[..fitting_count(&all)],
             None,
         ));
         assert!(frame.len() < tagged::FRAME_BYTES_MAX);

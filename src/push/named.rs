@@ -28,7 +28,7 @@ use crate::view::{AtRevision, Endpoint, Endpoints, FreshnessError, LINEARIZE_MAX
 
 /// Users of a list whose detached clients are looked for at the same time. Each gets a copy of the
 /// message.
-const LOOKED_FOR_AT_ONCE: usize = 16;
+const SEARCHES_AT_ONCE: usize = 16;
 
 /// Connections of a target, or the reason why they are unknown.
 type Resolution = Result<Endpoints, FreshnessError>;
@@ -82,7 +82,7 @@ impl<V: View, L: Local> Router<V, L> {
         let revision = attempt.resolution.as_ref().ok()?.revision;
         let is_final = !attempt.receipts.is_empty()
             && attempt.receipts.iter().all(Receipt::has_arrived)
-            && !self.has_departed(attempt.request, revision);
+            && !self.has_former_connections(attempt.request, revision);
         is_final.then(|| attempt.conclude())
     }
 
@@ -141,6 +141,7 @@ impl<V: View, L: Local> Router<V, L> {
             if let Target::User(user) = target {
                 users.push(&**user);
             } else {
+                // `resolve_missing` replaces this placeholder.
                 found.insert(*target, Err(FreshnessError::Timeout));
             }
         }
@@ -219,6 +220,7 @@ impl<V: View, L: Local> Router<V, L> {
             Box::pin(self.give_up(&mut attempts[position], &found, context)).await;
         }
 
+        // A delivery can serve several pushes of a list, so each connection has its own position.
         for batch in &mut batches {
             let mut positions = batch.positions.iter();
             for (delivery, result) in batch.deliveries.iter().zip(&mut batch.results) {
@@ -277,6 +279,7 @@ impl<V: View, L: Local> Router<V, L> {
             self.count_reresolve(reason(receipts));
         }
 
+        // The second attempts leave in the order of the request.
         let mut open = groups.concat();
         open.sort_unstable();
         let found = async {
@@ -314,6 +317,7 @@ impl<V: View, L: Local> Router<V, L> {
 
         for position in positions {
             let mut receiver = requests[position].target.clone();
+            // A push to a connection and a push to its user reach the same client.
             if let Target::Connection(id) = receiver
                 && has_users
             {
@@ -351,7 +355,7 @@ impl<V: View, L: Local> Router<V, L> {
         context: BatchContext<'_>,
     ) {
         let at_once = if is_list(requests) {
-            LOOKED_FOR_AT_ONCE
+            SEARCHES_AT_ONCE
         } else {
             positions.len()
         };

@@ -108,6 +108,7 @@ impl<V: View, L: Local> Router<V, L> {
 
         for request in requests {
             let processes = processes_of(request);
+            // `found` has the topics of each push, followed by its fallback if that was looked up.
             let of_topics: Batch<_> = found.by_ref().take(processes.topics.len()).collect();
             let fallback = if finds_fallback && processes.fallback.is_some() {
                 found.next()
@@ -147,6 +148,7 @@ impl Resolution {
                 continue;
             }
 
+            // A process that gets all elements shares the original message.
             let mut message = Arc::clone(&request.message);
             let mut filter = Arc::clone(&whole);
             if !indexes.is_empty() && indexes.len() != processes.topics.len() {
@@ -190,6 +192,7 @@ impl Processes {
     /// Copy of the message of a split push with some of its elements.
     fn part(&self, message: &Message, indexes: &[usize]) -> Arc<Message> {
         let elements = indexes.iter().map(|index| &self.elements[*index]);
+        // A bracket or a comma precedes each element.
         let bytes: usize = elements.clone().map(|element| element.len() + 1).sum();
 
         let mut list = Vec::with_capacity(bytes + 1);

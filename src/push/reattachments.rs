@@ -41,6 +41,7 @@ impl Reattachments {
 
     /// Records the loss of an attachment, unless it is known.
     pub(super) fn note_loss(&self, id: AttachmentId) {
+        // All open pushes report the same loss, and only the first needs the write lock.
         let is_known = |loss: &Arc<Loss>| loss.attachment >= id.number;
         if self.0.read().get(&id.epoch).is_some_and(is_known) {
             return;

@@ -242,10 +242,10 @@ impl<V: View, L: Local> Router<V, L> {
 
         let context = BatchContext::of(requests, None);
         let is_stale = !self.freshen(requests.iter()).await;
-        if !requests
+        let needs_store = requests
             .iter()
-            .any(|request| request.needs_store(&*self.view))
-        {
+            .any(|request| request.needs_store(&*self.view));
+        if !needs_store {
             return self.route(requests, context, is_stale).await;
         }
 
@@ -270,6 +270,7 @@ impl<V: View, L: Local> Router<V, L> {
         is_stale: bool,
     ) -> Batch<PushResult> {
         let count = requests.len();
+        // All pushes of a run have the same kind of target.
         let mut results = match requests.first().map(|request| &request.target) {
             None => Batch::new(),
             Some(target) if target.is_for_processes() => {
@@ -294,6 +295,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: impl ExactSizeIterator<Item = &'r PushRequest> + Clone,
     ) -> bool {
+        // A push to processes has no second attempt that could make up for an old view.
         let takes_any_view =
             |request: &PushRequest| request.is_cached && !request.target.is_for_processes();
         if requests.clone().all(takes_any_view) {
@@ -351,6 +353,7 @@ pub(super) fn in_time(
     count: usize,
     pushes: impl Future<Output = Batch<PushResult>>,
 ) -> impl Future<Output = Batch<PushResult>> {
+    // The box is made outside of the returned future, which then holds only the pointer.
     let results = Box::pin(context.deadline.limit(pushes));
     async move {
         results

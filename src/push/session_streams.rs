@@ -203,6 +203,7 @@ impl<V: View, L: Local> Router<V, L> {
             place.attach(&session, ask).await;
             place.make_room(|| ask(Arc::clone(&session))).await;
 
+            // An earlier part may have lost its stream during these waits, and then goes first.
             if place.is_first() {
                 return Some(session);
             }
@@ -237,6 +238,7 @@ impl<V: View, L: Local> Router<V, L> {
     ) {
         let lost = id_of(epoch, session);
         let _searching = loss.search.lock().await;
+        // The sender that had the lock before may have found the way.
         if self.reattachments.awaited(lost).is_none() {
             return;
         }

@@ -66,6 +66,7 @@ impl Shares {
     /// Waits for room. An amount above a share counts as a share.
     pub async fn take(self: &Arc<Self>, app: Option<&str>, amount: usize) -> SharePermit {
         loop {
+            // The future exists before the attempt, so it misses no return in between.
             let returned = self.returned.notified();
             if let Some(permit) = self.try_take(app, amount.min(self.share)) {
                 return permit;

@@ -235,6 +235,7 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
                 .topics()
                 .iter()
                 .filter_map(|topic| view.subscribed(topic));
+            // The map lists a session with several of the topics once.
             held.flat_map(|at| at.value)
                 .collect::<BTreeMap<_, _>>()
                 .into_values()

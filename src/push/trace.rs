@@ -35,11 +35,13 @@ pub fn of_headers(headers: &HeaderMap) -> Option<Trace> {
 
 /// Adds a trace context to the headers of a request.
 pub fn add_headers(trace: &Trace, headers: &mut HeaderMap) {
-    for (name, text) in [
+    let parts = [
         (X_REQUEST_ID, trace.request_id()),
         (TRACEPARENT, trace.parent()),
         (TRACESTATE, trace.state()),
-    ] {
+    ];
+
+    for (name, text) in parts {
         if let Some(value) = text.and_then(|text| HeaderValue::from_str(text).ok()) {
             headers.insert(name, value);
         }

@@ -67,6 +67,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
     pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], context: BatchContext<'_>) {
         if let Some(run) = context.run {
+            // All places are taken before the first await, so no later run gets ahead in any line.
             for batch in &mut *batches {
                 batch.place = Some(run.join_line(batch.epoch, &batch.deliveries));
             }
@@ -203,6 +204,7 @@ impl<V: View, L: Local> Router<V, L> {
         };
         place.make_room(ask).await;
 
+        // The part counts against the window of its line until this guard is dropped.
         let _open = place.enter(deliveries.len());
         links
             .deliver(to, deliveries, trace, || place.leave(), dispatch.on_early)

@@ -95,6 +95,7 @@ impl UserFilter {
 /// Bytes and masks of a user's bits in a filter of this size.
 fn bits(hash: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
     (0..PROBES).map(move |probe| {
+        // Double hashing: the low half is the start, and the high half the step, which is never 0.
         let bit = ((hash & 0xffff_ffff) + probe * (hash >> 32 | 1)) % (bytes as u64 * 8);
         ((bit / 8) as usize, 1 << (bit % 8))
     })

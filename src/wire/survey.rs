@@ -92,10 +92,10 @@ impl Survey {
 
     fn rank(&mut self, stream: StreamSize, count_max: u32) {
         let wanted = (Reverse(stream.bytes), &stream.key);
-        if let Err(place) = self
+        let found = self
             .largest
-            .binary_search_by(|other| (Reverse(other.bytes), &other.key).cmp(&wanted))
-        {
+            .binary_search_by(|other| (Reverse(other.bytes), &other.key).cmp(&wanted));
+        if let Err(place) = found {
             self.largest.insert(place, stream);
             self.largest.truncate(count_max as usize);
         }

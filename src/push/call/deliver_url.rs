@@ -20,17 +20,24 @@ pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     let http = http.clone().answer_bytes_max(ANSWER_BYTES_MAX);
     let within = call.answer_within() + ANSWER_GRACE;
 
-    let error = match http
-        .request(Method::POST, url, json_headers(trace), body.into(), within)
-        .await
-    {
+    let request = http.request(Method::POST, url, json_headers(trace), body.into(), within);
+    let error = match request.await {
         Ok(response) => return outcome(&response),
         Err(error) => error,
     };
 
-    log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url did not answer a call");
+    log_traced!(
+        DEBUG,
+        trace,
+        url = without_secrets(url),
+        %error,
+        "a deliver_url did not answer a call"
+    );
+    if error.not_sent() {
+        return Obstacle::Unreachable.into();
+    }
+
     match error {
-        _ if error.not_sent() => Obstacle::Unreachable.into(),
         ClientError::Timeout { .. } => Interruption::Timeout.into(),
         ClientError::TooLarge { .. } => {
             CallOutcome::Answered(CallAnswer::error("too_large", &error.to_string(), None))
@@ -39,13 +46,13 @@ pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     }
 }
 
-fn outcome(Response { status, body, .. }: &Response) -> CallOutcome {
-    match *status {
+fn outcome(response: &Response) -> CallOutcome {
+    match response.status {
         StatusCode::TOO_MANY_REQUESTS => Obstacle::Busy.into(),
         // A proxy may have passed the request on.
         StatusCode::REQUEST_TIMEOUT => Interruption::GatewayLost.into(),
-        _ if status.is_client_error() => Obstacle::UnsupportedGateway.into(),
-        _ if !status.is_success() => Interruption::GatewayLost.into(),
-        _ => outcome_of(body),
+        status if status.is_client_error() => Obstacle::UnsupportedGateway.into(),
+        status if status.is_success() => outcome_of(&response.body),
+        _ => Interruption::GatewayLost.into(),
     }
 }

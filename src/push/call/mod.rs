@@ -70,6 +70,7 @@ impl<V: View, L: Local> Router<V, L> {
             Who::Holder(id) => Box::pin(self.owner_of(*id)).await?,
         };
 
+        // The subscription precedes the first lookup, so that no change falls between the two.
         let mut changes = self.view.waiters().follow(user);
         let mut pause = PAUSE_FIRST;
         let mut is_confirmed = false;
@@ -113,6 +114,7 @@ impl<V: View, L: Local> Router<V, L> {
                 pause = (pause * 2).min(PAUSE_LONGEST);
             }
 
+            // A change and the end of the pause both lead to the next try.
             let waited = request
                 .stop
                 .run_until_cancelled(next_try.min(deadline).limit(changes.next()));
@@ -124,6 +126,7 @@ impl<V: View, L: Local> Router<V, L> {
     async fn owner_of(&self, id: ConnectionId) -> Result<Arc<str>, CallFailure> {
         let mut found = self.view.connection(id).await?;
         if found.value.is_none() {
+            // The connection may be newer than the view.
             self.view.refresh(LINEARIZE_MAX).await?;
             found = self.view.connection(id).await?;
         }
@@ -150,6 +153,7 @@ impl<V: View, L: Local> Router<V, L> {
             granted: receiver.granted_for_gateway(),
         };
 
+        // The caller may drop this future during the wait, and then reads the flag.
         request.is_sent.store(true, Ordering::Relaxed);
         let outcome = self.send_call(call, &receiver, changes).await;
         let is_sent = !matches!(outcome, CallOutcome::NotSent(_));
@@ -238,6 +242,7 @@ impl<V: View, L: Local> Router<V, L> {
         changes: &mut NameChanges,
         outcome: impl Future<Output = CallOutcome>,
     ) -> CallOutcome {
+        // The connection needs no lookup before the first change of its user.
         let mut outcome = pin!(outcome);
         tokio::select! {
             biased;

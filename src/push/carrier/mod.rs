@@ -48,7 +48,7 @@ pub struct Carrier {
     spread: Lock<Spread>,
 }
 
-/// Place of a stream in its carrier. Dropping it closes the stream, and fails its open frames.
+/// Entry of a stream in its carrier. Dropping it closes the stream, and fails its open frames.
 #[derive(Debug)]
 pub struct StreamPlace {
     carrier: Arc<Carrier>,
@@ -78,14 +78,14 @@ impl Carrier {
     }
 
     /// Adds a stream. `None` if another one has the same id.
-    pub fn add(self: &Arc<Self>, id: AttachmentId, terms: StreamTerms) -> Option<StreamPlace> {
+    pub fn add(self: &Arc<Self>, id: AttachmentId, settings: StreamTerms) -> Option<StreamPlace> {
         let streams = &mut *self.streams.write();
         if streams.contains_key(&id) {
             return None;
         }
 
-        let share = QueueShare::new(&self.queued, terms.app.as_deref());
-        let stream = Arc::new(CarriedStream::new(id, terms, share));
+        let share = QueueShare::new(&self.queued, settings.app.as_deref());
+        let stream = Arc::new(CarriedStream::new(id, settings, share));
         streams.insert(id, Arc::clone(&stream));
         Some(StreamPlace {
             carrier: Arc::clone(self),
@@ -147,6 +147,7 @@ impl Carrier {
                 continue;
             };
 
+            // A session can have several streams here while it changes its attachment.
             let of_session = |number| AttachmentId {
                 epoch: id.epoch,
                 number,

@@ -96,7 +96,7 @@ impl CarriedStream {
                 });
                 let Members { members, more, .. } = self.query(query, 0).await?;
                 GatewayAnswer::Members {
-                    members: self.checked(members, after, limit as usize),
+                    members: self.valid_members(members, after, limit as usize),
                     more,
                 }
             }
@@ -135,6 +135,7 @@ impl CarriedStream {
                 .await?
         };
 
+        // The process was asked only for the topics of its app, and has no subscribers of others.
         let mut counts = counts.into_iter();
         topics
             .iter()
@@ -196,7 +197,8 @@ impl CarriedStream {
             version,
         } = self.exchange(&request).await?;
 
-        let members = self.checked(members, None, if more { 0 } else { limit });
+        // Presence shows all members or only their number, never a part of them.
+        let members = self.valid_members(members, None, if more { 0 } else { limit });
         let members =
             (known != Some(version)).then(|| members.into_iter().map(Into::into).collect());
         Some(GatewayAnswer::Subscribers {
@@ -209,7 +211,7 @@ impl CarriedStream {
     }
 
     /// Valid members after a serial, in order.
-    fn checked(
+    fn valid_members(
         &self,
         mut members: Vec<MemberFields>,
         after: Option<Serial>,

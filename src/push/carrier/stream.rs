@@ -48,7 +48,7 @@ const RESPONSES_FREE_BYTES: usize = 4 << 20;
 const OPEN_OVERHEAD: usize = 1024;
 
 /// Number of waiting frames from which those that can wait are written.
-const UNHURRIED_MAX: usize = 128;
+const DEFERRED_MAX: usize = 128;
 
 /// Room in a frame for its type and number, which are added under the lock.
 const HEAD_BYTES: usize = 48;
@@ -221,7 +221,7 @@ struct State {
     /// Whether the writer has been woken for such frames.
     is_announced: bool,
     /// Whether such frames wait for the next tick.
-    has_unhurried: bool,
+    has_deferred: bool,
     /// Highest `seq` that the process has acknowledged.
     acknowledged: u64,
     /// Sizes of the frames after that one.
@@ -245,7 +245,7 @@ impl State {
     }
 
     fn needs_ticks(&self) -> bool {
-        self.has_unhurried
+        self.has_deferred
             || !self.open.is_empty()
             || (!self.unacknowledged.is_empty() && !self.is_stalled())
     }
@@ -270,6 +270,7 @@ impl State {
 
     /// Counts the waiting frames against the share of the app. Returns whether it has room.
     fn update_share(&mut self) -> bool {
+        // A numbered frame that waits for the socket is in both sums.
         let bytes = self.unacknowledged_bytes.max(self.unwritten_bytes);
         self.share
             .as_mut()
@@ -301,12 +302,12 @@ impl State {
 }
 
 impl CarriedStream {
-    pub(super) fn new(id: AttachmentId, terms: StreamTerms, share: QueueShare) -> Self {
+    pub(super) fn new(id: AttachmentId, settings: StreamTerms, share: QueueShare) -> Self {
         let StreamTerms {
             app,
             lease,
             has_kinds,
-        } = terms;
+        } = settings;
         let ticks = u32::try_from(lease.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
         let state = State {
             silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN),
@@ -328,6 +329,7 @@ impl CarriedStream {
     pub(super) fn send(&self, request: &Request) -> Result<SentFrame, NoResult> {
         let state = &mut *self.state.lock();
         state.admit(request)?;
+        // The task that ticks sleeps while the stream is idle.
         if !state.needs_ticks() {
             self.busy.notify_one();
         }
@@ -337,6 +339,8 @@ impl CarriedStream {
         let seq = state.acknowledged + state.unacknowledged.len() as u64;
         state.queue(request.numbered(seq));
         self.announce(state);
+
+        // The frame stays queued for the end of the stall, but its sender does not wait.
         if state.is_stalled() {
             return Err(NoResult::Late);
         }
@@ -371,6 +375,7 @@ impl CarriedStream {
         let state = &mut *self.state.lock();
         if !state.has_cut_over {
             state.has_cut_over = true;
+            // The delivery that follows wakes the writer.
             state.queue(Frame::Text(br#"{"type":"cutover"}"#.into()));
         }
     }
@@ -397,9 +402,9 @@ impl CarriedStream {
             self.busy.notify_one();
         }
 
-        state.has_unhurried = true;
+        state.has_deferred = true;
         state.queue(Frame::Text(frame));
-        if state.unwritten.len() >= UNHURRIED_MAX {
+        if state.unwritten.len() >= DEFERRED_MAX {
             self.unwritten.notify_one();
         }
     }
@@ -418,7 +423,7 @@ impl CarriedStream {
     pub fn take_unwritten(&self) -> Vec<Frame> {
         let state = &mut *self.state.lock();
         state.unwritten_bytes = 0;
-        state.has_unhurried = false;
+        state.has_deferred = false;
         state.is_announced = false;
         state.update_share();
         std::mem::take(&mut state.unwritten)
@@ -437,6 +442,7 @@ impl CarriedStream {
     /// Acknowledges a frame, and passes its result on. One that nobody awaits is dropped.
     pub fn settle(&self, seq: u64, body: Option<Bytes>) {
         let state = &mut *self.state.lock();
+        // A stalled stream may have stopped its ticks, and needs them again for its later frames.
         if state.is_stalled() {
             self.busy.notify_one();
         }
@@ -461,7 +467,7 @@ impl CarriedStream {
     /// has just stalled.
     pub fn tick(&self) -> bool {
         let state = &mut *self.state.lock();
-        if std::mem::take(&mut state.has_unhurried) {
+        if std::mem::take(&mut state.has_deferred) {
             self.unwritten.notify_one();
         }
 
@@ -476,6 +482,7 @@ impl CarriedStream {
         };
         for (_, open) in state.open.extract_if(.., is_late) {
             state.open_bytes -= open.bytes;
+            // The sender may have given up.
             let _ = open.result.send(Err(NoResult::Late));
         }
 
@@ -497,6 +504,7 @@ impl CarriedStream {
         };
         let last = std::mem::replace(&mut *self.state.lock(), closed);
 
+        // The other frames drop their channels, which their senders read as `Lost`.
         for (seq, open) in last.open {
             if seq <= last.acknowledged {
                 // The sender may have given up.

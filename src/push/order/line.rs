@@ -81,6 +81,7 @@ impl Line {
 
     async fn until(&self, condition: impl Fn(&Progress) -> bool) {
         loop {
+            // The future exists before the check, so it misses no end in between.
             let ended = self.part_ended.notified();
             if condition(&self.progress.lock()) {
                 return;
@@ -118,6 +119,7 @@ impl Place {
 
     /// Lets the sockets of this process write, if the line has filled their outboxes.
     pub(crate) async fn pace_local(&self, deliveries: &[Delivery]) {
+        // The counter leaves the lock for the await. Only the part that has its turn uses it.
         let mut bytes = std::mem::take(&mut self.line.progress.lock().local_bytes);
         bytes.yield_if_due().await;
 
@@ -135,6 +137,7 @@ impl Place {
             return;
         }
 
+        // Parts that wait for slow clients do not end, so only the probe shows that they are read.
         tokio::select! {
             biased;
             () = self.line.until(|progress| unread(progress) <= WINDOW / 2) => {}

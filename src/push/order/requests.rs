@@ -86,6 +86,7 @@ impl Place {
     ) -> Option<Batch<DeliveryResult>> {
         let requests = self.requests();
         let role = requests.add(deliveries);
+        // The list of requests keeps the order from here on, and later parts may join this one.
         self.leave();
 
         let request = match role {
@@ -158,6 +159,7 @@ impl OpenRequest<'_> {
     async fn start(&self) -> Vec<Follower> {
         let Self { requests, id } = self;
         loop {
+            // The future exists before the check, so it misses no end in between.
             let ended = requests.ended.notified();
             if let Some(followers) = requests.state.lock().try_start(*id) {
                 return followers;

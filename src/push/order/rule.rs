@@ -49,6 +49,7 @@ impl SentRuns {
                     self.forget_older_half();
                 }
             }
+            // A notice of a miss puts no message into a replay buffer.
             Recipients::Detached(to) if !to.may_wait => {}
             Recipients::Detached(_) | Recipients::Broadcast(_) => {
                 self.latest_to_anyone = self.latest_to_anyone.max(number);

@@ -139,6 +139,7 @@ impl Sequence {
 
         state.is_active = false;
         state.sent.clear();
+        // A line in doubt stays, because its next part may need a cutover.
         state.lines.retain(|_, line| line.is_in_doubt());
         true
     }
@@ -204,6 +205,7 @@ impl Run<'_> {
 
     /// Awaits a linearizable read, which serves all runs that have begun. Returns its success.
     pub(crate) async fn confirm(&self, read: impl Future<Output = bool>) -> bool {
+        // The read says nothing about runs that begin during it.
         let latest = self.sequence.state.lock().latest_run;
         let is_confirmed = read.await;
         if is_confirmed {

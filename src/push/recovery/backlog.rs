@@ -158,6 +158,7 @@ impl MissedNotices {
             return false;
         };
 
+        // Nothing is sent on this channel: the end of the stall closes it.
         deadline.has_passed() || deadline.limit(end.changed()).await.is_err()
     }
 
@@ -234,6 +235,7 @@ impl MissedNotices {
             );
         }
 
+        // Each backlog has one task, which removes the backlog when it ends.
         let start = || {
             self.tasks
                 .run(Arc::clone(&self.backlogs).notify(epoch, way));
@@ -269,6 +271,7 @@ impl Backlogs {
             // A repetition would not help against an unusable URL.
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
             self.conclude(epoch, missed, failure);
+            // A notice that has timed out has waited long enough.
             if failure.is_some_and(|failure| !failure.is_stall()) {
                 sleep(random::jittered(pause, 0.2)).await;
             }

@@ -65,17 +65,18 @@ impl<V: View, L: Local> Router<V, L> {
     pub(crate) fn may_miss_detached(&self, request: &PushRequest, answer: &PushResult) -> bool {
         match answer {
             Ok(pushed) if pushed.results.iter().any(has_left) => true,
-            Ok(pushed) => self.has_departed(request, pushed.revision),
+            Ok(pushed) => self.has_former_connections(request, pushed.revision),
             Err(PushRefused::Offline { as_of, .. }) => {
-                !self.departed(request, *as_of).is_empty() || self.has_candidates(request)
+                !self.remembered_candidates(request, *as_of).is_empty()
+                    || self.has_candidates(request)
             }
             Err(refused) => matches!(refused, PushRefused::Unavailable(_)),
         }
     }
 
     /// Whether gateways of former connections have to hear of a request, resolved at this revision.
-    pub(crate) fn has_departed(&self, request: &PushRequest, resolved: Revision) -> bool {
-        !self.departed(request, resolved).is_empty()
+    pub(crate) fn has_former_connections(&self, request: &PushRequest, resolved: Revision) -> bool {
+        !self.remembered_candidates(request, resolved).is_empty()
             || (matches!(request.target, Target::User(_)) && self.has_candidates(request))
     }
 
@@ -150,6 +151,7 @@ impl<V: View, L: Local> Router<V, L> {
                 .await?;
         }
 
+        // Candidates remain only if a client has moved more often than a push follows.
         unsettled.gateways.extend(candidates.into_values());
         if !unsettled.gateways.is_empty() {
             self.settle_later(request, &mut pushed, unsettled)?;
@@ -229,8 +231,9 @@ impl<V: View, L: Local> Router<V, L> {
         resolved: Revision,
         unsettled: &mut Unsettled,
     ) -> DetachedCandidates {
-        let mut candidates = self.departed(request, resolved);
+        let mut candidates = self.remembered_candidates(request, resolved);
 
+        // A connection has one gateway, but a user may have further clients at others.
         let is_found = |who: &Who| matches!(who, Who::Holder(_)) && !candidates.is_empty();
         if let Some(who) = request.target.who().filter(|who| !is_found(who)) {
             let SearchResult { found, unanswered } = self.search.find(&who).await;
@@ -270,7 +273,11 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Former connections whose gateways have to hear of a request, resolved at this revision.
-    fn departed(&self, request: &PushRequest, resolved: Revision) -> DetachedCandidates {
+    fn remembered_candidates(
+        &self,
+        request: &PushRequest,
+        resolved: Revision,
+    ) -> DetachedCandidates {
         let former = match &request.target {
             Target::User(user) => self.view.departed().of_user(user),
             Target::Connection(id) => self.view.departed().connection(*id).into_iter().collect(),
@@ -338,6 +345,7 @@ impl<V: View, L: Local> Router<V, L> {
         if self.local.epoch() != Some(epoch) && session.addresses.peer.is_none() {
             return Ok(Batch::new());
         }
+        // A notice can follow in a report, so only a message waits for a silent gateway.
         if !request.may_wait && self.search.is_silent(epoch) {
             unsettled.gateways.insert(Arc::clone(gateway));
             return Ok(Batch::new());
@@ -364,6 +372,8 @@ impl<V: View, L: Local> Router<V, L> {
                 || !request.devices.is_empty()
                 || request.message.link.is_some() => {}
             None => {
+                // The gateway now knows that these clients have missed a push, and needs no further
+                // notice.
                 for receipt in &result.receipts {
                     if receipt.moved_to.is_none() {
                         self.view.departed().set_notified(receipt.id, 0);
@@ -385,6 +395,7 @@ impl<V: View, L: Local> Router<V, L> {
         context: BatchContext<'_>,
     ) -> Result<DetachedCandidates, PushRefused> {
         let mut candidates = DetachedCandidates::new();
+        // The new connections may be newer than the view.
         let is_current = moves.iter().all(|of| has_result(pushed, of.to))
             || self.view.refresh(LINEARIZE_MAX).await.is_ok();
 
@@ -409,6 +420,7 @@ impl<V: View, L: Local> Router<V, L> {
                 }
             }
 
+            // Pushes that are resolved from this revision on find the new connection themselves.
             if let Some(from) = moved.from {
                 self.view
                     .departed()
@@ -493,6 +505,7 @@ fn note_receipts(request: &PushRequest, found: Vec<Receipt>, pushed: &mut PushRe
             None => continue,
         }
 
+        // The client is found, so its closed socket no longer counts as a failure.
         pushed
             .results
             .retain(|result| result.id != id || !has_left(result));

@@ -23,7 +23,7 @@ pub const RESUME_WINDOW_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum number of remembered connections, about 250 MB. Ten million connections that last ten
 /// minutes each need a quarter of it.
-const DEPARTED_MAX: Limit = Limit::new("former_connections", 4_000_000);
+const FORMER_CONNECTIONS_MAX: Limit = Limit::new("former_connections", 4_000_000);
 
 /// Expired ends that each new one removes, so that no single change frees a whole drain.
 const EXPIRED_AT_ONCE: usize = 4096;
@@ -72,7 +72,7 @@ impl Default for FormerConnections {
             state: ReadMostly::default(),
             gap_grown: Notify::new(),
             began: Instant::now(),
-            capacity: DEPARTED_MAX.get(),
+            capacity: FORMER_CONNECTIONS_MAX.get(),
         }
     }
 }
@@ -110,8 +110,8 @@ impl FormerConnections {
 
     /// Adds former connections that a directory node has named at this revision.
     pub fn learn(&self, revision: Revision, former: &[EndedConnection]) {
-        for EndedConnection { id, user, gateway } in former {
-            self.add(revision, *id, user, gateway);
+        for ended in former {
+            self.add(revision, ended.id, &ended.user, &ended.gateway);
         }
     }
 
@@ -173,6 +173,7 @@ impl FormerConnections {
     fn add(&self, revision: Revision, id: ConnectionId, user: &str, gateway: &Arc<str>) {
         let state = &mut *self.state.write();
         let now_s = self.now_s();
+        // The same end can come from an event and from the answers of nodes.
         if state.ring.get(id).is_some() {
             return;
         }

@@ -109,9 +109,15 @@ struct Receiver {
 impl GatewayState {
     /// Whether the gateway may have a detached client of this receiver that left within the gap.
     fn may_have(&self, who: &Who, gap: Revision) -> bool {
+        // A filter from before the gap rules out nobody.
+        if self.filtered_at < gap {
+            return true;
+        }
+        if self.filter.is_empty() {
+            return false;
+        }
+
         match who {
-            _ if self.filtered_at < gap => true,
-            _ if self.filter.is_empty() => false,
             Who::User(user) => self.filter.may_contain(UserFilter::hash(user)),
             Who::Holder(_) => true,
         }
@@ -159,6 +165,7 @@ impl GatewaySearch {
         sessions.retain(|(epoch, _)| {
             let is_of_other = matches!(who, Who::Holder(id) if id.epoch != *epoch);
             let gateway = state.gateways.get(epoch);
+            // A session that began after the gap has lost no client within it.
             *epoch <= gap && !is_of_other && gateway.is_none_or(|of| of.may_have(who, gap))
         });
         sessions
@@ -321,6 +328,7 @@ impl GatewaySearch {
                 gateway.filter = UserFilter::default();
                 gateway.filtered_at = 0;
             }
+            // After the resume window, no client can ask what it has missed.
             if gateway.matters_until.is_none_or(Deadline::has_passed) {
                 gateway.unreported.clear();
                 gateway.is_silent &= gap.is_some();
@@ -336,7 +344,7 @@ impl GatewaySearch {
             }
         }
 
-        *covered = gap.filter(|_| is_covered).unwrap_or_default();
+        *covered = if is_covered { gap.unwrap_or(0) } else { 0 };
         due
     }
 
@@ -347,6 +355,7 @@ impl GatewaySearch {
         let mut pause = Deadline::after(ROUND);
         let mut has_answered = self.send_reports(&links, epoch, &session).await;
 
+        // The filter covers only the clients that had left before it was requested.
         let revision = self.view.revision();
         if has_answered && self.needs_filter(epoch) {
             let filter = match self.ask(&links, epoch, &session, DetachedAsk::Users).await {

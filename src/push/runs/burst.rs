@@ -47,6 +47,7 @@ impl Burst {
             let last = burst.requests.last().expect("it has its first push");
             let continues_run = grouping(last, &next.request);
             let has_room = may_share && burst.bytes + next.request.bytes() <= BYTES_MAX;
+            // The limit of bytes applies only to a burst with several runs.
             let joins = (continues_run && burst.runs.len() == 1)
                 || (has_room && can_share_frame(&burst.requests[0], &next.request));
             if !joins {
@@ -88,6 +89,7 @@ impl Burst {
 
     /// Index of the run with the push at this position.
     pub(super) fn run_of(&self, position: usize) -> usize {
+        // With one push in each run, no search is needed.
         if self.runs.len() == self.requests.len() {
             return position;
         }

@@ -79,6 +79,7 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
         let view = &*self.router.view;
         let needs_store = |push: &QueuedPush| push.request.needs_store(view);
         if let Some(parked) = &mut self.parked {
+            // Only one append is open at a time, so that stored pushes keep their order.
             let mut pushes = batch.pushes;
             let held = extract_held(&mut pushes, &mut parked.targets, needs_store);
             parked.later.extend(held);
@@ -113,6 +114,7 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
             .unzip();
         let stored_tags = BTreeSet::from_iter(tags.clone());
 
+        // The future owns its requests, because it outlives this call if the store is away.
         let append = async move {
             tags.into_iter()
                 .zip(router.append(&requests).await)

@@ -90,6 +90,7 @@ impl<V: View, L: Local> Router<V, L> {
 
     async fn drive(&self, sequence: &Sequence, grouping: Grouping, on_results: &OnResults<'_>) {
         let intake = Intake::new(self, sequence, on_results);
+        // `Intake::next` is not cancel-safe. The stream keeps its future when a burst ends first.
         let batches = stream::unfold(intake, |mut intake| async move {
             let batch = intake.next().await;
             Some((batch, intake))

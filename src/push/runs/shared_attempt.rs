@@ -91,6 +91,7 @@ impl<V: View, L: Local> Router<V, L> {
             let mut results = Vec::with_capacity(progress.ready.len());
             for index in progress.take_ready() {
                 let positions = burst.runs[index].clone();
+                // A single push that has arrived needs no boxed future.
                 if let Attempts::Named(all) = &mut progress.attempts
                     && let [lone] = &mut all[positions.clone()]
                     && let Some(result) = self.conclude_at_once(lone)
@@ -281,6 +282,7 @@ fn positions_of(batch: &GatewayBatch) -> impl Iterator<Item = usize> {
     let mut next = 0;
     batch.deliveries.iter().map(move |delivery| {
         let position = batch.positions[next];
+        // A broadcast names no connection, and has one position.
         next += delivery.connections().len().max(1);
         position
     })

@@ -248,12 +248,19 @@ impl<R: Read> BackupReader<R> {
 
         let start = reader.up_to(MAGIC.len() + 1)?;
         match start.strip_prefix(MAGIC) {
-            Some([FORMAT]) => Ok(reader),
-            Some([format]) => Err(BackupError::Format(*format)),
-            _ if start.is_empty() => Err(BackupError::Empty),
-            _ if MAGIC.starts_with(&start) => Err(BackupError::Cut(reader.position)),
-            _ if start.starts_with(SNAPSHOT_MAGIC) => Err(BackupError::Snapshot),
-            _ => Err(BackupError::Foreign),
+            Some([FORMAT]) => return Ok(reader),
+            Some([format]) => return Err(BackupError::Format(*format)),
+            _ => {}
+        }
+
+        if start.is_empty() {
+            Err(BackupError::Empty)
+        } else if MAGIC.starts_with(&start) {
+            Err(BackupError::Cut(reader.position))
+        } else if start.starts_with(SNAPSHOT_MAGIC) {
+            Err(BackupError::Snapshot)
+        } else {
+            Err(BackupError::Foreign)
         }
     }
 
@@ -266,6 +273,7 @@ impl<R: Read> BackupReader<R> {
         let head = self.exactly(FRAME_HEAD_BYTES)?;
         let (length, sum) = head.split_first_chunk().expect("the head is complete");
         let length = u32::from_le_bytes(*length) as usize;
+        // A damaged length must not decide the size of an allocation.
         if length > FRAME_BYTES_MAX {
             return Err(BackupError::Damaged(start));
         }

@@ -84,6 +84,7 @@ impl Failures {
 
         let mut all = self.by_gateway.lock();
         if all.remove(gateway).is_some() {
+            // Names can share a bit, so the filter is built again.
             let names = all.keys().fold(0, |names, name| names | bit(name));
             self.names.store(names, Ordering::Relaxed);
             if all.is_empty() {

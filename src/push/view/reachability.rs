@@ -88,6 +88,7 @@ impl Default for Load {
 
 impl Load {
     fn now(&self) -> u64 {
+        // The time 0 stands for never.
         millis(self.began.elapsed()) + 1
     }
 }
@@ -163,6 +164,7 @@ impl Reachability {
             return;
         }
 
+        // The load is steady from the second push in quick succession.
         let last = load.last_push.swap(now, SeqCst);
         if last == 0 || now > last + millis(STEADY_PAUSE_MAX) {
             return;
@@ -214,6 +216,7 @@ impl Confirmation<'_> {
     pub async fn until_reachable(self, view: &dyn View, wait_max: Duration) {
         let latest = Instant::now() + VIEW_AGE_MAX;
         let due = match view.reach(self.revision, wait_max).await {
+            // `None` means no wait, and is less than any time.
             Ok(()) => self.seen_at(view, latest).await.min(Some(latest)),
             Err(_) => Some(latest),
         };

@@ -80,10 +80,10 @@ impl TopicSessions {
         all
     }
 
-    fn exact(AtRevision { value, revision }: AtRevision<Sessions>) -> Self {
+    fn exact(found: AtRevision<Sessions>) -> Self {
         Self {
-            sessions: value,
-            revision,
+            sessions: found.value,
+            revision: found.revision,
             is_exact: true,
         }
     }

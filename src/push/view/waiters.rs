@@ -155,6 +155,7 @@ impl NameChanges {
 impl Drop for NameChanges {
     fn drop(&mut self) {
         let mut shard = self.waiters.shard(&self.name).lock();
+        // The receiver goes first, so that the sender shows whether it was the last one.
         self.changes = None;
 
         if shard.get(&self.name).is_some_and(watch::Sender::is_closed) {

@@ -120,6 +120,7 @@ impl PushTail {
     /// Encodes the part of a message that all of its receivers share.
     #[doc(hidden)]
     pub fn of(message: &Message) -> Self {
+        // A push to all clients of an app has only the scope of that app as its topic.
         let bare = |topic: &Arc<str>| match scope::bare(topic) {
             "" => None,
             bare if bare.len() == topic.len() => Some(Arc::clone(topic)),
@@ -253,7 +254,11 @@ impl PushTail {
     /// Topic and link of a stored message. Without a topic, the message is from an inbox.
     #[doc(hidden)]
     pub fn stored(&self) -> Option<(Option<&str>, Link)> {
-        let link = self.link().filter(|_| !self.is_notice())?;
+        if self.is_notice() {
+            return None;
+        }
+
+        let link = self.link()?;
         Some((self.fields.topic.as_deref(), link))
     }
 
@@ -294,6 +299,7 @@ impl PushTail {
     /// Memory that is freed when one client no longer needs the message, in bytes.
     #[inline]
     pub fn own_bytes(&self) -> usize {
+        // A later attempt is a copy for one client.
         if self.is_shared() && self.attempt() == 1 {
             0
         } else {

@@ -54,11 +54,12 @@ pub enum LinkAnswer {
 impl LinkRequest {
     /// Deliveries of each frame on a link with this version.
     pub fn split(version: u8, deliveries: &[Delivery]) -> impl Iterator<Item = &[Delivery]> {
-        deliveries.chunks(if Self::are_ordered(version) {
+        let per_frame = if Self::are_ordered(version) {
             1
         } else {
             usize::MAX
-        })
+        };
+        deliveries.chunks(per_frame)
     }
 
     /// Whether a gateway with this version can take these deliveries. An earlier one would drop the
@@ -129,6 +130,7 @@ fn deliver(id: u64, delivery: &Delivery) -> Deliver {
             rate_per_s: filter.rate_per_s,
         }),
         Recipients::Detached(detached) => {
+            // This form has no `may_wait`: a message that is kept for 0 ms is a notice.
             if !detached.may_wait {
                 let id = link.map_or_else(|| MISSED.into(), |link| link.message_id(MISSED).into());
                 message = forms::Message {

@@ -160,6 +160,7 @@ impl Ring {
     }
 
     fn bucket(&self, hash: u64) -> usize {
+        // The number of buckets is a power of two, or 0 before the first end.
         hash as usize & self.buckets.len().saturating_sub(1)
     }
 
