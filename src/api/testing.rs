@@ -223,7 +223,7 @@ impl TestBackend {
             .iter()
             .filter(|found| !push.except.contains(&found.id));
         let results: Batch<_> = meant.map(result).collect();
-        let totals = push.target.is_many().then(|| {
+        let totals = push.target.is_broadcast().then(|| {
             Box::new(BroadcastTotals {
                 delivered: results.len() as u64,
                 ..BroadcastTotals::default()
@@ -366,7 +366,7 @@ impl View for TestView {
         )
     }
 
-    fn departed(&self) -> &FormerConnections {
+    fn former_connections(&self) -> &FormerConnections {
         &self.departed
     }
 

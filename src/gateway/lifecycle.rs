@@ -398,9 +398,9 @@ fn dispatch_news(
 ) -> impl Fn(WatchNews<'_>) + Send + Sync {
     move |news| match news {
         WatchNews::Changes(revision, events) => {
-            event_handler.watched(events);
-            carrier.watched(events);
-            following.watched(revision, events);
+            event_handler.handle_events(events);
+            carrier.handle_events(events);
+            following.handle_events(revision, events);
         }
         WatchNews::Members(members, changes) => pusher.presence.update(members, changes),
         WatchNews::Gap => {
@@ -453,8 +453,7 @@ impl Parts {
         let settings = Arc::new(settings);
 
         let (commands, commands_out) = mpsc::channel(COMMANDS_MAX);
-        let queries =
-            QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
+        let queries = QueryLinks::for_queries(&settings.cluster, &name, directory.routes().clone());
         let peer = addresses.peer.clone().unwrap_or_default();
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
         let peers = Arc::new(PeerContext::new(

@@ -169,7 +169,7 @@ impl State {
         self.directory.check_invariants().unwrap();
 
         if let Some(watcher) = &self.watcher {
-            watcher.watched(&applied.events);
+            watcher.handle_events(&applied.events);
         }
         applied.outcomes.remove(0)
     }

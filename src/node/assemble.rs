@@ -514,7 +514,7 @@ impl Components {
             ..
         } = &*self.identity;
         let links = Links::new(cluster, name, self.others.routes().clone());
-        let queries = QueryLinks::for_questions(cluster, name, self.others.routes().clone());
+        let queries = QueryLinks::for_queries(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
         let store = Arc::clone(&requests.mover.store);
 

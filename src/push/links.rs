@@ -354,7 +354,7 @@ fn fitting_count(deliveries: &[Delivery]) -> usize {
 
 impl QueryLinks {
     /// Creates the query links of a process of `cluster` with this `name`.
-    pub fn for_questions(cluster: &str, name: &str, routes: Routes) -> Self {
+    pub fn for_queries(cluster: &str, name: &str, routes: Routes) -> Self {
         Self::with(Hello::new(cluster, name, Purpose::Ask), routes)
     }
 

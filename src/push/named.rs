@@ -343,7 +343,7 @@ impl<V: View, L: Local> Router<V, L> {
             .ok()
             .and_then(|found| found.value);
         live.map(|found| Arc::clone(&found.connection.user))
-            .or_else(|| self.view.departed().user_of(id))
+            .or_else(|| self.view.former_connections().user_of(id))
     }
 
     /// Looks for the detached clients of the pushes at these positions.

@@ -39,8 +39,8 @@ pub struct PushRequest {
 /// Use of the store by a push.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Storage {
-    /// Whether the message is stored. Without a wish it is if it goes to a topic with a rule.
-    pub wish: Option<bool>,
+    /// Whether the message is stored. Without a value it is if it goes to a topic with a rule.
+    pub is_requested: Option<bool>,
     /// Time for which the store remembers an idempotency key, in seconds.
     pub key_memory_s: u32,
     /// [Digest](crate::key::name_digest) of the name of the sender's key; 0 without a key.
@@ -157,7 +157,7 @@ pub struct Processes {
 
 impl Target {
     /// Whether this is a broadcast: only the gateways know its recipients.
-    pub fn is_many(&self) -> bool {
+    pub fn is_broadcast(&self) -> bool {
         !matches!(self, Self::User(_) | Self::Connection(_))
     }
 

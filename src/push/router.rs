@@ -277,7 +277,7 @@ impl<V: View, L: Local> Router<V, L> {
                 let pushes = self.push_to_processes(requests, context, is_stale);
                 in_time(context, count, pushes).await
             }
-            Some(target) if target.is_many() => {
+            Some(target) if target.is_broadcast() => {
                 in_time(context, count, self.broadcast(requests, context)).await
             }
             Some(_) => self.push_to_named(requests, context).await,

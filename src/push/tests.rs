@@ -216,7 +216,7 @@ impl View for LaggingView {
         unreachable!("a push drains nothing")
     }
 
-    fn departed(&self) -> &FormerConnections {
+    fn former_connections(&self) -> &FormerConnections {
         &self.departed
     }
 

@@ -224,7 +224,7 @@ pub trait View: Send + Sync + 'static {
     fn drains(&self) -> Drains;
 
     /// Connections that ended recently, as far as this process has seen.
-    fn departed(&self) -> &FormerConnections;
+    fn former_connections(&self) -> &FormerConnections;
 
     /// Changes that senders may not see yet, and the need for reads ahead of pushes.
     fn reachability(&self) -> &Reachability;

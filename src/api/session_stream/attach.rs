@@ -10,7 +10,7 @@ use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, Revision};
 use switchboard_peer::lease::LEASES;
-use switchboard_push::carrier::{Frame, StreamPlace, StreamTerms};
+use switchboard_push::carrier::{CarriedStreamSettings, Frame, StreamRegistration};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
@@ -177,7 +177,7 @@ async fn attach_session(
         gateway: request::name("gateway", &gateway)?,
         nonce: request::name("nonce", &nonce)?,
     };
-    let terms = StreamTerms {
+    let terms = CarriedStreamSettings {
         app: attachment.app.clone(),
         lease: Duration::from_millis(lease_ms.into()).min(*LEASES.end()),
         has_kinds: kinds,
@@ -250,8 +250,8 @@ async fn propose(
     epoch: Epoch,
     process: &ProcessIdentity,
     attachment: &Arc<Attachment>,
-    terms: &StreamTerms,
-) -> Result<Option<(StreamPlace, Revision)>, Error> {
+    terms: &CarriedStreamSettings,
+) -> Result<Option<(StreamRegistration, Revision)>, Error> {
     let fenced = |why: &str| Error::new(ErrorCode::Fenced, why).applied(Applied::No);
     // The stream has its place before any sender knows of it.
     let id = AttachmentId {

@@ -13,7 +13,7 @@ use futures_util::{FutureExt, StreamExt};
 use serde::Deserialize;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentCommand, AttachmentId, Revision, Serial};
-use switchboard_push::carrier::{CarriedStream, StreamPlace, TICK};
+use switchboard_push::carrier::{CarriedStream, StreamRegistration, TICK};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::own_wakes;
 use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, OpBody};
@@ -79,7 +79,7 @@ pub(super) struct Options {
 /// Stream whose session is attached.
 pub(super) struct AttachedStream<'a> {
     peer: &'a Peer,
-    place: StreamPlace,
+    place: StreamRegistration,
     process: ProcessIdentity,
     /// Revision of the attachment.
     revision: Revision,
@@ -93,7 +93,7 @@ pub(super) struct AttachedStream<'a> {
 impl<'a> AttachedStream<'a> {
     pub(super) fn new(
         peer: &'a Peer,
-        place: StreamPlace,
+        place: StreamRegistration,
         process: ProcessIdentity,
         revision: Revision,
         options: Options,

@@ -314,7 +314,7 @@ impl<'a> Pushes<'a> {
         };
 
         if request.target.is_for_processes() && request.message.ack == Ack::None {
-            self.stream.tell_unhurried(frame);
+            self.stream.tell_deferred(frame);
         } else {
             self.stream.tell(frame);
         }

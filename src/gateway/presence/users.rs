@@ -159,7 +159,7 @@ impl UserFollowers {
     }
 
     /// Marks the followed users in new changes of the directory.
-    pub(crate) fn watched(&self, revision: Revision, events: &[Event]) {
+    pub(crate) fn handle_events(&self, revision: Revision, events: &[Event]) {
         if self.pairs.load(Ordering::Relaxed) == 0 {
             return;
         }

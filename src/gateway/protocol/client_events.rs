@@ -60,7 +60,7 @@ impl ClientEvents {
         drop(open);
 
         // Only services write to the store.
-        push.storage.wish = Some(false);
+        push.storage.is_requested = Some(false);
         if self.sequence.add(key, push) {
             tasks.run(Arc::clone(self).run());
         }

@@ -105,12 +105,12 @@ impl Replica {
         let requests = Arc::<PendingRequests>::default();
         let waiters = users_max.map_or_else(Waiters::default, |_| {
             let requests = Arc::clone(&requests);
-            Waiters::telling(Box::new(move |user, is_awaited| {
+            Waiters::with_interest(Box::new(move |user, is_awaited| {
                 requests.set_awaited(user, is_awaited)
             }))
         });
         let pins = Arc::clone(&requests);
-        let topic_waiters = Waiters::telling(Box::new(move |topic, is_pinned| {
+        let topic_waiters = Waiters::with_interest(Box::new(move |topic, is_pinned| {
             pins.set_topic_pin(topic, is_pinned)
         }));
 
@@ -436,7 +436,7 @@ impl View for Replica {
         self.store.load().drains()
     }
 
-    fn departed(&self) -> &FormerConnections {
+    fn former_connections(&self) -> &FormerConnections {
         &self.departed
     }
 

@@ -54,7 +54,7 @@ impl DirectoryEventHandler {
     }
 
     /// Handles changes that the watch shows. Repeated changes have no effect.
-    pub(crate) fn watched(&self, events: &[Event]) {
+    pub(crate) fn handle_events(&self, events: &[Event]) {
         let epoch = self.lease.epoch();
         for event in events {
             if let Event::Opened { id, connection, .. } = event

@@ -314,7 +314,7 @@ impl Watcher<'_> {
             WatchRequest::Find { whom, keep } => {
                 let (found, gap) = lookups::answer(
                     &state.read(),
-                    state.departed(),
+                    state.former_connections(),
                     whom,
                     keep.then_some(&mut self.interest),
                 );

@@ -172,7 +172,7 @@ impl ReplicatedDirectory {
     }
 
     /// Connections that ended recently.
-    pub(crate) fn departed(&self) -> &FormerConnections {
+    pub(crate) fn former_connections(&self) -> &FormerConnections {
         &self.departed
     }
 

@@ -210,8 +210,8 @@ impl View for NodeView {
         )
     }
 
-    fn departed(&self) -> &FormerConnections {
-        self.state.departed()
+    fn former_connections(&self) -> &FormerConnections {
+        self.state.former_connections()
     }
 
     fn waiters(&self) -> &Waiters {

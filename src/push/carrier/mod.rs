@@ -25,7 +25,7 @@ use crate::shares::{QueueShare, Shares};
 use crate::view::View;
 pub use deliveries::EnteredDeliveries;
 use spread::Spread;
-pub use stream::{CarriedStream, Frame, StreamTerms, TICK};
+pub use stream::{CarriedStream, CarriedStreamSettings, Frame, TICK};
 
 /// Most bytes that wait for the processes of one app. Eight stalled streams can use their credit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
@@ -50,7 +50,7 @@ pub struct Carrier {
 
 /// Entry of a stream in its carrier. Dropping it closes the stream, and fails its open frames.
 #[derive(Debug)]
-pub struct StreamPlace {
+pub struct StreamRegistration {
     carrier: Arc<Carrier>,
     /// The stream.
     pub stream: Arc<CarriedStream>,
@@ -78,7 +78,11 @@ impl Carrier {
     }
 
     /// Adds a stream. `None` if another one has the same id.
-    pub fn add(self: &Arc<Self>, id: AttachmentId, settings: StreamTerms) -> Option<StreamPlace> {
+    pub fn add(
+        self: &Arc<Self>,
+        id: AttachmentId,
+        settings: CarriedStreamSettings,
+    ) -> Option<StreamRegistration> {
         let streams = &mut *self.streams.write();
         if streams.contains_key(&id) {
             return None;
@@ -87,7 +91,7 @@ impl Carrier {
         let share = QueueShare::new(&self.queued, settings.app.as_deref());
         let stream = Arc::new(CarriedStream::new(id, settings, share));
         streams.insert(id, Arc::clone(&stream));
-        Some(StreamPlace {
+        Some(StreamRegistration {
             carrier: Arc::clone(self),
             stream,
         })
@@ -141,7 +145,7 @@ impl Carrier {
     }
 
     /// Passes the release requests among these changes on. Each `sync` repeats them.
-    pub fn watched(&self, events: &[Event]) {
+    pub fn handle_events(&self, events: &[Event]) {
         for event in events {
             let Event::ReleaseAsked { id, release, .. } = event else {
                 continue;
@@ -160,7 +164,7 @@ impl Carrier {
     }
 }
 
-impl Drop for StreamPlace {
+impl Drop for StreamRegistration {
     fn drop(&mut self) {
         self.carrier.streams.write().remove(&self.stream.id);
         self.stream.close();

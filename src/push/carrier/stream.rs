@@ -190,7 +190,7 @@ struct OpenFrame {
 
 /// Facts about the process of a stream.
 #[derive(Debug, Clone)]
-pub struct StreamTerms {
+pub struct CarriedStreamSettings {
     /// App of its session.
     pub app: Option<Arc<str>>,
     /// Lease of its session.
@@ -302,8 +302,12 @@ impl State {
 }
 
 impl CarriedStream {
-    pub(super) fn new(id: AttachmentId, settings: StreamTerms, share: QueueShare) -> Self {
-        let StreamTerms {
+    pub(super) fn new(
+        id: AttachmentId,
+        settings: CarriedStreamSettings,
+        share: QueueShare,
+    ) -> Self {
+        let CarriedStreamSettings {
             app,
             lease,
             has_kinds,
@@ -396,7 +400,7 @@ impl CarriedStream {
     }
 
     /// Like [`Self::tell`], but the frame waits for the next write, or for the next tick.
-    pub fn tell_unhurried(&self, frame: Vec<u8>) {
+    pub fn tell_deferred(&self, frame: Vec<u8>) {
         let state = &mut *self.state.lock();
         if !state.needs_ticks() {
             self.busy.notify_one();
@@ -532,7 +536,7 @@ mod tests {
                 epoch: 1,
                 number: 1,
             },
-            StreamTerms {
+            CarriedStreamSettings {
                 app: None,
                 lease: Duration::from_secs(3),
                 has_kinds: false,

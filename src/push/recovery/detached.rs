@@ -88,7 +88,7 @@ impl<V: View, L: Local> Router<V, L> {
             .is_some_and(|who| !self.search.candidates(&who).is_empty())
     }
 
-    /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
+    /// Asks the gateways for detached clients that [`View::former_connections`] may lack. A caller reads that
     /// memory first.
     pub async fn search_detached(&self, who: &Who) -> SearchResult {
         self.search.find(who).await
@@ -279,8 +279,13 @@ impl<V: View, L: Local> Router<V, L> {
         resolved: Revision,
     ) -> DetachedCandidates {
         let former = match &request.target {
-            Target::User(user) => self.view.departed().of_user(user),
-            Target::Connection(id) => self.view.departed().connection(*id).into_iter().collect(),
+            Target::User(user) => self.view.former_connections().of_user(user),
+            Target::Connection(id) => self
+                .view
+                .former_connections()
+                .connection(*id)
+                .into_iter()
+                .collect(),
             Target::Topic(_)
             | Target::All
             | Target::Topics(_)
@@ -376,7 +381,7 @@ impl<V: View, L: Local> Router<V, L> {
                 // notice.
                 for receipt in &result.receipts {
                     if receipt.moved_to.is_none() {
-                        self.view.departed().set_notified(receipt.id, 0);
+                        self.view.former_connections().set_notified(receipt.id, 0);
                     }
                 }
             }
@@ -423,7 +428,7 @@ impl<V: View, L: Local> Router<V, L> {
             // Pushes that are resolved from this revision on find the new connection themselves.
             if let Some(from) = moved.from {
                 self.view
-                    .departed()
+                    .former_connections()
                     .set_notified(from, self.view.revision());
             }
         }
@@ -449,7 +454,7 @@ impl<V: View, L: Local> Router<V, L> {
                 .find(|live| live.epoch == id.epoch);
             let remembered = || {
                 self.view
-                    .departed()
+                    .former_connections()
                     .connection(id)
                     .map(|former| former.gateway)
             };

@@ -144,7 +144,7 @@ impl GatewaySearch {
 
     /// Sessions of the gateways that may have detached clients of this receiver within the gap.
     pub(crate) fn candidates(&self, who: &Who) -> Vec<(Epoch, Arc<Session>)> {
-        let Some(gap) = self.view.departed().gap() else {
+        let Some(gap) = self.view.former_connections().gap() else {
             return Vec::new();
         };
 
@@ -283,7 +283,7 @@ impl GatewaySearch {
 
     /// Fetches filters and sends reports, for ever.
     pub(crate) async fn run(self: Arc<Self>) {
-        let departed = self.view.departed();
+        let departed = self.view.former_connections();
         let mut rounds = FuturesUnordered::new();
 
         loop {
@@ -387,7 +387,7 @@ impl GatewaySearch {
 
     /// Whether the gap concerns a session, and is newer than its filter.
     fn needs_filter(&self, epoch: Epoch) -> bool {
-        let Some(gap) = self.view.departed().gap() else {
+        let Some(gap) = self.view.former_connections().gap() else {
             return false;
         };
 

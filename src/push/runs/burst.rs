@@ -112,6 +112,6 @@ fn can_share_frame(one: &PushRequest, next: &PushRequest) -> bool {
 
     is_for_sockets(one)
         && is_for_sockets(next)
-        && one.target.is_many() == next.target.is_many()
+        && one.target.is_broadcast() == next.target.is_broadcast()
         && one.message.timeout_ms == next.message.timeout_ms
 }

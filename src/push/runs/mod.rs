@@ -39,8 +39,8 @@ fn has_same_target(one: &PushRequest, next: &PushRequest) -> bool {
 /// Grouping for a sender that takes all results together. A silent client would delay the second
 /// attempts of its whole run, so pushes that wait for different clients share none.
 fn has_same_kind(one: &PushRequest, next: &PushRequest) -> bool {
-    if one.target.is_many() || next.target.is_many() {
-        return one.target.is_many() == next.target.is_many()
+    if one.target.is_broadcast() || next.target.is_broadcast() {
+        return one.target.is_broadcast() == next.target.is_broadcast()
             && one.target.is_for_processes() == next.target.is_for_processes();
     }
 
@@ -71,7 +71,7 @@ impl<V: View, L: Local> Router<V, L> {
 
         // A broadcast rules out the second attempts before it. An exact view makes them needless.
         let needs_exact_view =
-            |request: &PushRequest| request.target.is_many() && !request.is_cached;
+            |request: &PushRequest| request.target.is_broadcast() && !request.is_cached;
         if requests.iter().any(needs_exact_view) && self.view.refresh(FRESH_WITHIN).await.is_ok() {
             sequence.confirm(u64::MAX);
         }

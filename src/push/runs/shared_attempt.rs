@@ -129,7 +129,7 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &'a [PushRequest],
         context: BatchContext<'_>,
     ) -> Option<(Attempts<'a>, Batch<GatewayBatch>)> {
-        if requests[0].target.is_many() {
+        if requests[0].target.is_broadcast() {
             let attempts = context
                 .deadline
                 .limit(self.begin_broadcasts(requests, context));

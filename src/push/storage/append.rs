@@ -27,11 +27,11 @@ pub(crate) type Appended = Result<Option<Link>, PushRefused>;
 impl PushRequest {
     /// Whether the request asks for the store, or a rule stores it.
     pub fn needs_store(&self, view: &dyn View) -> bool {
-        self.storage.wish == Some(true) || self.stream(view).is_some()
+        self.storage.is_requested == Some(true) || self.stream(view).is_some()
     }
 
     fn stream(&self, view: &dyn View) -> Option<Stream> {
-        match (&self.target, self.storage.wish) {
+        match (&self.target, self.storage.is_requested) {
             (Target::Topic(topic), None | Some(true)) => view.stream(StreamKind::Topic, topic),
             (Target::User(user), Some(true)) => view.stream(StreamKind::Inbox, user),
             _ => None,
@@ -85,7 +85,7 @@ impl<V: View, L: Local> Router<V, L> {
     pub(crate) async fn append(&self, requests: &[PushRequest]) -> Vec<Appended> {
         // The rule may be newer than the view.
         let lacks_rule = |request: &PushRequest| {
-            request.storage.wish == Some(true) && self.stream_of(request).is_none()
+            request.storage.is_requested == Some(true) && self.stream_of(request).is_none()
         };
         let confirmed = if requests.iter().any(lacks_rule) {
             self.view.refresh(LINEARIZE_MAX).await
@@ -102,7 +102,7 @@ impl<V: View, L: Local> Router<V, L> {
                 appends.push(encoder.append(request, stream, account_of(request, &rules))?);
                 Ok(true)
             }
-            None if request.storage.wish != Some(true) => Ok(false),
+            None if request.storage.is_requested != Some(true) => Ok(false),
             None => {
                 Err(confirmed.map_or_else(PushRefused::Unavailable, |()| NotStored::NoRule.into()))
             }
@@ -240,7 +240,7 @@ pub(crate) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
     message.link = Some(link);
 
     // A broadcast waits for detached clients in any case. They must not count as online.
-    request.may_wait &= !request.target.is_many();
+    request.may_wait &= !request.target.is_broadcast();
     StoredPush {
         id: (*message.id).into(),
         position: link.position,

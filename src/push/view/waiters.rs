@@ -50,7 +50,7 @@ pub struct NameChanges {
 
 impl Waiters {
     /// Creates the waiters of a view that gets only the changes of names that it asks for.
-    pub fn telling(interest: InterestFn) -> Self {
+    pub fn with_interest(interest: InterestFn) -> Self {
         Self(Arc::new(Table {
             interest: Some(interest),
             ..Table::default()

@@ -257,7 +257,7 @@ async fn message(
 impl Message {
     /// Push for the first receiver. Pushes for others can share its message.
     fn request(&self, target: Target, api: &Api) -> Result<PushRequest, Error> {
-        let is_many = target.is_many();
+        let is_broadcast = target.is_broadcast();
         let tenant = if let Target::Topic(topic) = &target {
             Tenant::of(topic)
         } else {
@@ -274,7 +274,7 @@ impl Message {
             },
             // The service does not learn about a missed message, so the message waits for clients
             // that are about to resume. Broadcasts always do.
-            ttl_ms: (!is_many).then_some(u64::MAX),
+            ttl_ms: (!is_broadcast).then_some(u64::MAX),
             rate_per_s: self.rate_per_s,
             ..PushBody::default()
         };

@@ -32,7 +32,7 @@ pub(crate) async fn check_connection(
     let is_reached = |user: &Arc<str>| caller.check_owner(id, user).is_ok();
     let user_of = |found: Option<LocatedConnection>| match found {
         Some(found) => Some(Arc::clone(&found.connection.user)),
-        None => view.departed().user_of(id).filter(is_reached),
+        None => view.former_connections().user_of(id).filter(is_reached),
     };
 
     let look = async {

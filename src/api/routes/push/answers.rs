@@ -135,7 +135,7 @@ impl Json {
     fn push(&mut self, CompletedPush { request, report }: CompletedPush<'_>) -> StatusCode {
         let counts = Outcome::of(report);
         // Without acknowledgements, a broadcast is only accepted.
-        let is_accepted = request.target.is_many()
+        let is_accepted = request.target.is_broadcast()
             && request.message.ack == Ack::None
             && counts.overall != PushOutcome::Failed;
         let outcome = if is_accepted {

@@ -298,7 +298,7 @@ impl PushBody<'_> {
         let ttl_ms = self
             .ttl_ms
             .or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
-        let keep_ms = ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
+        let keep_ms = ttl_ms.unwrap_or(if target.is_broadcast() { u64::MAX } else { 0 });
 
         let (target, topic) = with_topic(target, tenant);
         if store == Some(true) && !matches!(target, Target::User(_) | Target::Topic(_)) {
@@ -317,7 +317,7 @@ impl PushBody<'_> {
             // A part of the frame would keep the whole read buffer of the socket.
             Some(binary) => Payload::Binary(Bytes::copy_from_slice(binary)),
             // A broadcast can outlast its request, at a limited rate or in a cache.
-            None if target.is_many() => payload(source, self.data, self.data_b64)?.copied(),
+            None if target.is_broadcast() => payload(source, self.data, self.data_b64)?.copied(),
             None => payload(source, self.data, self.data_b64)?,
         };
         let message = Message {
@@ -339,7 +339,7 @@ impl PushBody<'_> {
             rate_per_s,
             may_wait: ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
             storage: Storage {
-                wish: store,
+                is_requested: store,
                 key_memory_s,
                 sender: 0,
             },

@@ -97,7 +97,7 @@ async fn former_connections(
     let known = api
         .backend
         .view()
-        .departed()
+        .former_connections()
         .of_user(user)
         .into_iter()
         .map(|former| (former.id, former.gateway));

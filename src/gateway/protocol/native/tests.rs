@@ -104,7 +104,7 @@ impl Bench {
             commands.clone(),
         ));
         world.watched_by(Some(Arc::clone(&event_handler)));
-        let queries = QueryLinks::for_questions("test", "a test", Routes::new("test", "a test"));
+        let queries = QueryLinks::for_queries("test", "a test", Routes::new("test", "a test"));
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
         let peers = PeerContext::new(
             Arc::clone(&settings),
