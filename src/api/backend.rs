@@ -96,8 +96,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Calls one client, and waits for its answer. Dropping the future gives the call up.
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult>;
 
-    /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
-    /// memory first.
+    /// Asks the gateways for detached clients that [`View::former_connections`] may lack. A caller
+    /// reads that memory first.
     fn search_detached<'a>(&'a self, _who: &'a Who) -> BoxFuture<'a, SearchResult> {
         Box::pin(ready(SearchResult::default()))
     }

@@ -1,6 +1,6 @@
 //! Requests to a gateway about its own connections and their topics, which no other process knows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use super::call::{Call, CallOutcome};
 use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
 use super::legacy::forms;
-use super::recovery::{ClientState, Missed, ResumeOffer};
+use super::recovery::{ClientState, Missed, ResumeOffer, TopicDecisions};
 use super::tagged::is_default;
 
 /// Proof that a client received the resume token of a connection.
@@ -310,20 +310,6 @@ pub enum GatewayAnswer {
         #[serde(default, skip_serializing_if = "is_default")]
         cursor: Option<u64>,
     },
-}
-
-/// Decisions about the topics of one client, by topic.
-pub type TopicDecisions = BTreeMap<Arc<str>, TopicDecision>;
-
-/// Decision about one topic of a client, beside the rights of its token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TopicDecision {
-    /// A service has subscribed the client.
-    Subscribed,
-    /// A service has unsubscribed the client.
-    Unsubscribed,
-    /// A further token or the authorization service has allowed the subscription.
-    Authorized,
 }
 
 /// Subscriber of a topic.

@@ -14,7 +14,7 @@ pub use super::ask::ResumeTarget as Onward;
 pub use super::ask::{
     ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, MissedPushes,
     PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed,
-    Subscriber, TopicDecision, TopicDecisions,
+    Subscriber,
 };
 pub use super::delivery::{Payload, RESULTS_MAX};
 pub use super::hello::{
@@ -27,6 +27,7 @@ pub use super::legacy::forms::{
 };
 pub use super::legacy::requests::{Request, RequestBody};
 pub use super::receipt::{Ack, ReplyError, TargetStatus};
+pub use super::recovery::{TopicDecision, TopicDecisions};
 use switchboard_directory::{
     Attachment, BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch,
     Event, Release, Revision, Session, WebhookRefused,

@@ -1,11 +1,11 @@
 //! Answers of a client's old gateway to its new one. They travel [tagged](crate::tagged).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Revision;
 
-use crate::ask::TopicDecisions;
 use crate::client::{PushTail, tagged_tails};
 use crate::delivery::ClientReply;
 use crate::receipt::TargetStatus;
@@ -71,4 +71,18 @@ pub struct KeyedMessage {
     /// Answer of the client.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reply: Option<ClientReply>,
+}
+
+/// Decisions about the topics of one client, by topic.
+pub type TopicDecisions = BTreeMap<Arc<str>, TopicDecision>;
+
+/// Decision about one topic of a client, beside the rights of its token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicDecision {
+    /// A service has subscribed the client.
+    Subscribed,
+    /// A service has unsubscribed the client.
+    Unsubscribed,
+    /// A further token or the authorization service has allowed the subscription.
+    Authorized,
 }

@@ -200,6 +200,7 @@ pub(crate) const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
             "session",
             "settings",
             "table",
+            "upstream",
         ],
     ),
 ];

@@ -12,6 +12,7 @@ mod node_process;
 mod page;
 mod page_access;
 mod playground;
+mod playground_state;
 mod ports;
 mod protocol;
 mod supervisor;
@@ -25,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::addresses::Addresses;
 use self::cluster::Cluster;
-use self::playground::Playground;
+use self::playground_state::Playground;
 use self::ports::Reservations;
 use self::protocol::{Listeners, NodeSpec, ProcessSpec};
 use self::supervisor::{ProcessError, ProcessHandle, Supervisor};

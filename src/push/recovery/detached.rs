@@ -88,8 +88,8 @@ impl<V: View, L: Local> Router<V, L> {
             .is_some_and(|who| !self.search.candidates(&who).is_empty())
     }
 
-    /// Asks the gateways for detached clients that [`View::former_connections`] may lack. A caller reads that
-    /// memory first.
+    /// Asks the gateways for detached clients that [`View::former_connections`] may lack. A caller
+    /// reads that memory first.
     pub async fn search_detached(&self, who: &Who) -> SearchResult {
         self.search.find(who).await
     }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use switchboard_directory::{ConnectionId, Revision};
 use switchboard_runtime::net::framed::Frame;
 
-use crate::ask::TopicDecisions;
 use crate::client::PushTail;
 use crate::delivery::Payload;
 use crate::receipt::{Ack, TargetStatus};
+use crate::recovery::TopicDecisions;
 use crate::trace::Trace;
 
 /// Prefix of the ids of messages with an idempotency key.

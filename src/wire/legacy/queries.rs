@@ -9,9 +9,9 @@ use switchboard_runtime::net::framed::Frame;
 
 use super::forms;
 use super::links::in_both_forms;
-use crate::ask::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, TopicDecisions};
+use crate::ask::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse};
 use crate::delivery::CachedEvent;
-use crate::recovery::{ClientState, Missed, ResumeOffer};
+use crate::recovery::{ClientState, Missed, ResumeOffer, TopicDecisions};
 use crate::tagged;
 use crate::versions::{CLIENT_STATES, TAGGED_FRAMES};
 

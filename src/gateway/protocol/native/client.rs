@@ -13,7 +13,8 @@ use switchboard_wire::close::CloseCode;
 
 use super::answers::AnswerFrame;
 use super::hello::{identify, introduce};
-use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
+use super::json_frames::{self, ClientRequest, Continuity};
+use super::opening::OpeningRequest;
 use super::publish::Publisher;
 use super::recovery::{self, AnsweredCheck, Checks, PastStreams};
 use super::{Native, credentials, event_source, follow, presence_data, subscribe};
@@ -32,16 +33,7 @@ use crate::recovery::resume::{self, FetchedReplay, ResumableClient};
 use crate::transport::frames::Frames;
 use crate::transport::labels::{FrameLabel, StreamKey};
 use crate::transport::{ClientMessage, FrameError, ReturnPath, Transport};
-use crate::upstream::{self, RequestAttributes};
-
-/// Facts from the request that has opened a socket.
-#[derive(Debug)]
-pub(super) struct OpeningRequest {
-    /// Attributes of the request, if an authorization service decides.
-    pub(super) attributes: Option<Box<RequestAttributes>>,
-    /// Parameters of the request. Without a user or a token, a `connect` frame has to follow.
-    pub(super) connect: ConnectRequest,
-}
+use crate::upstream::{self};
 
 /// State of one client.
 struct NativeClient<'a> {

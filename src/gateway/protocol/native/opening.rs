@@ -10,7 +10,6 @@ use switchboard_wire::client::ResumeFrom;
 use switchboard_wire::http::ErrorCode;
 
 use super::Native;
-use super::client::OpeningRequest;
 use super::credentials::{self, bearer};
 use super::json_frames::{ConnectOptions, ConnectRequest};
 use super::subscribe::bad_topic;
@@ -20,6 +19,15 @@ use crate::driver::Arrival;
 use crate::metrics::GatewayMetrics;
 use crate::tokens::TokenError;
 use crate::upstream::{AdmissionError, AdmissionErrorKind, RequestAttributes};
+
+/// Facts from the request that has opened a socket.
+#[derive(Debug)]
+pub(super) struct OpeningRequest {
+    /// Attributes of the request, if an authorization service decides.
+    pub(super) attributes: Option<Box<RequestAttributes>>,
+    /// Parameters of the request. Without a user or a token, a `connect` frame has to follow.
+    pub(super) connect: ConnectRequest,
+}
 
 /// Makes all checks but that of the credentials. Errors that the client can correct come first,
 /// temporary limits last.

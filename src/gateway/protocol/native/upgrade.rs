@@ -13,9 +13,9 @@ use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::client::SUBPROTOCOL;
 use switchboard_wire::http::ErrorCode;
 
-use super::client::{self, OpeningRequest};
+use super::client;
 use super::credentials::has_bearer;
-use super::opening::{self, UpgradeQuery};
+use super::opening::{self, OpeningRequest, UpgradeQuery};
 use super::{Native, answers, event_source};
 use crate::admission::handshake::{client_address, handshake_key, protocols, switching_protocols};
 use crate::admission::health;

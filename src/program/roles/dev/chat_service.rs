@@ -11,7 +11,7 @@ use switchboard_runtime::secrets::random_text;
 use tokio::time::Instant;
 
 use super::cluster::API_TIMEOUT_MS;
-use super::playground::Playground;
+use super::playground_state::Playground;
 
 /// Users of the two chats.
 pub(super) const USERS: [&str; 2] = ["alice", "bob"];

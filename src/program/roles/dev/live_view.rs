@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::chat_service::USERS;
 use super::cluster::API_TIMEOUT_MS;
-use super::playground::Playground;
+use super::playground_state::Playground;
 use super::supervisor::ProcessHandle;
 
 /// Interval between two polls of a cluster in which nothing happens.

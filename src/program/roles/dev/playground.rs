@@ -17,17 +17,15 @@ use axum::{Extension, Router};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use switchboard_client::Client;
 use switchboard_gateway as gateway;
-use switchboard_runtime::clock;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{ListenerInfo, ServeLimits, serve};
-use tokio::sync::broadcast;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::{ANSWER_TIMEOUT, ApiRefusal, Cluster};
+use super::cluster::ApiRefusal;
 use super::page_access::refusal;
+use super::playground_state::Playground;
 use super::supervisor::{ProcessAction, ProcessError, ProcessHandle};
 use super::{chat_service, live_view, page, page_access};
 use crate::cli::CommandError;
@@ -40,25 +38,8 @@ const PORT: u16 = 7000;
 /// Maximum size of a request body. A chat message is short.
 const BODY_MAX: usize = 16 << 10;
 
-/// Actions that wait for a page that reads slowly.
-const ACTIONS_MAX: usize = 64;
-
 /// Time for the last answers when the cluster ends.
 const DRAIN: Duration = Duration::from_millis(200);
-
-/// State behind the page.
-#[derive(Debug)]
-pub(super) struct Playground {
-    pub(super) cluster: Cluster,
-    /// Client of the directory nodes, for watches.
-    pub(super) nodes: Client,
-    /// Pressed buttons, for all open pages.
-    pub(super) actions: broadcast::Sender<Value>,
-    pub(super) lease: Duration,
-    began: Instant,
-    /// Time from 1970 to that moment.
-    began_since_1970: Duration,
-}
 
 /// Reason why a button had no effect.
 #[derive(Debug, thiserror::Error)]
@@ -103,27 +84,6 @@ pub(super) async fn bind(ports: Ports) -> Result<Listener, CommandError> {
 }
 
 impl Playground {
-    pub(super) fn new(cluster: Cluster, lease: Duration) -> Result<Self, CommandError> {
-        let apis: Vec<&str> = cluster
-            .nodes
-            .iter()
-            .map(|node| &*node.addresses.api)
-            .collect();
-        let nodes = Client::builder(&apis.join(","))
-            .wait_at_most(ANSWER_TIMEOUT)
-            .build()
-            .map_err(failed)?;
-
-        Ok(Self {
-            cluster,
-            nodes,
-            actions: broadcast::channel(ACTIONS_MAX).0,
-            lease,
-            began: Instant::now(),
-            began_since_1970: Duration::from_millis(clock::wall_ms()),
-        })
-    }
-
     /// Serves the page until `stop`.
     pub(super) async fn serve(self, listener: Listener, stop: CancellationToken) {
         let address = listener.address();
@@ -150,13 +110,6 @@ impl Playground {
             .layer(DefaultBodyLimit::max(BODY_MAX))
             .layer(from_fn_with_state(address.port(), page_access::check));
         serve(listener, routes, limits, stop).await;
-    }
-
-    /// Position of a moment on the time scale of the page: milliseconds since 1970, by a clock that
-    /// never jumps.
-    pub(super) fn at(&self, moment: Instant) -> f64 {
-        let since_1970 = self.began_since_1970 + moment.saturating_duration_since(self.began);
-        since_1970.as_secs_f64() * 1000.0
     }
 
     /// Acts on a process. Returns the moment when the action took effect.

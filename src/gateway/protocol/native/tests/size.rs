@@ -3,8 +3,9 @@
 use super::*;
 use crate::connection::handle::Handle;
 use crate::driver::Arrival;
-use crate::protocol::native::client::{self, OpeningRequest};
+use crate::protocol::native::client;
 use crate::protocol::native::json_frames::ConnectRequest;
+use crate::protocol::native::opening::OpeningRequest;
 use crate::transport::Transport;
 use crate::transport::sse::SseTransport;
 use crate::transport::sse::body_coding::BodyCoding;
