@@ -49,6 +49,7 @@ pub mod http;
 #[doc(hidden)]
 pub mod legacy;
 pub mod lines;
+#[cfg(feature = "directory")]
 mod message_id;
 #[cfg(feature = "directory")]
 pub mod peer;
