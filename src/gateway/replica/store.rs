@@ -387,7 +387,10 @@ impl Writer {
         connections: &[(ConnectionId, Arc<Connection>)],
     ) -> Vec<Arc<str>> {
         self.change(|writer, state| {
-            let (Some(held), Some(eviction)) = (&writer.store.held, &mut writer.eviction) else {
+            let Some(held) = &writer.store.held else {
+                return Vec::new();
+            };
+            let Some(eviction) = &mut writer.eviction else {
                 return Vec::new();
             };
             if held.contains(user) {

@@ -199,9 +199,11 @@ async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, 
     let drains = view.drains();
     let gateway = |live: SessionLoad| {
         let addresses = &live.session.addresses;
-        let (Some(url), Some(_)) = (&addresses.url, &addresses.peer) else {
+        let is_custom = addresses.peer.is_none();
+        if is_custom {
             return None;
-        };
+        }
+        let url = addresses.url.as_ref()?;
 
         Some(Gateway {
             address: ClientAddress::of_url(url)?,

@@ -85,7 +85,10 @@ async fn count(pusher: &Pusher, before: &Counts, pins: &mut Vec<NameChanges>) ->
         if now == known {
             continue;
         }
-        let (Some(TopicCount { count, .. }), Some(app)) = (now, app_of(topic)) else {
+        let Some(TopicCount { count, .. }) = now else {
+            continue;
+        };
+        let Some(app) = app_of(topic) else {
             continue;
         };
 
