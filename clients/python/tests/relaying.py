@@ -2,12 +2,25 @@
 
 import asyncio
 import os
+import time
 from typing import Any
 
 from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
 
 from switchboard_service import SwitchboardError
 from switchboard_service._relay import Identity, Relay, RelaySettings, Sender, identity_of, topic_of
+from switchboard_service._relay.outbox import CONGESTED_BYTES, STALL, Outbox
+
+
+def block_loop(seconds: float) -> None:
+    time.sleep(seconds)
+
+
+class SilentOutbox(Outbox):
+    """Outbox whose cluster never responds."""
+
+    def _transmit(self) -> None:
+        pass
 
 
 class Peer:
@@ -95,6 +108,24 @@ class RelayTest(ClusterTest):
 
         # Otherwise `close` would send the whole outbox.
         sender.relay._shut()
+
+    async def test_a_sender_that_blocks_its_loop_has_to_wait_for_the_outbox(self) -> None:
+        relay = (await self.peer()).relay
+        relay.send(bytes(CONGESTED_BYTES), [unique("room")])
+        block_loop(STALL * 1.1)
+        self.assertIsNotNone(relay.congestion())
+        relay._shut()
+
+    async def test_senders_wait_once_for_a_silent_cluster_and_again_after_a_response(self) -> None:
+        outbox = SilentOutbox(RelaySettings(unique("app"), APIS))
+        outbox.send(bytes(2 * CONGESTED_BYTES), ["room"])
+        wait = outbox.congestion()
+        assert wait
+        await asyncio.wrap_future(wait)
+        self.assertIsNone(outbox.congestion())
+
+        outbox._settle(outbox._take()[0], {})
+        self.assertIsNotNone(outbox.congestion())
 
     async def test_the_receivers_of_a_message_that_is_given_up_are_told(self) -> None:
         sender = await self.peer()

@@ -43,7 +43,7 @@ FLUSH = 2.0
 """Seconds without a response after which `close` gives up."""
 
 STALL = 1.0
-"""Seconds without a response after which no sender waits."""
+"""Longest wait of a sender, in seconds."""
 
 T = TypeVar("T")
 
@@ -114,8 +114,10 @@ class Outbox:
         self._congestion_end: Future[None] | None = None
         self._is_transmit_due = False
         self._is_closed = False
-        self._progress = time.monotonic()
-        """Time of the latest response, or of the first message after a pause."""
+        self._responses = 0
+        self._is_stalled = False
+        """Whether senders have waited in vain since the latest response. The age of that response
+        would not tell, because a busy sender keeps the loop from reading."""
         self._settled = asyncio.Event()
 
     def send(self, message: bytes, topics: Iterable[str], *, falls_back: bool = True) -> None:
@@ -138,13 +140,13 @@ class Outbox:
 
     def congestion(self) -> Future[None] | None:
         """Wait that keeps a fast sender from filling the outbox, unless the cluster is silent."""
-        if self._queue.size < CONGESTED_BYTES or time.monotonic() - self._progress > STALL:
+        if self._queue.size < CONGESTED_BYTES or self._is_stalled:
             return None
 
         with self._lock:
             if self._congestion_end is None and not self._is_closed:
                 self._congestion_end = promise()
-                self._schedule(lambda: self.loop.call_later(STALL, self._end_congestion))
+                self._schedule(lambda: self.loop.call_later(STALL, self._end_wait, self._responses))
             return self._congestion_end
 
     def lose(self, code: str, text: str, messages: int = 1) -> None:
@@ -175,7 +177,8 @@ class Outbox:
         return {"sessions_of": batch.topics, "fallback": settings.base, "event": settings.event, **batch.options}
 
     def _settle(self, batch: OutgoingBatch, response: Json | SwitchboardError) -> None:
-        self._progress = time.monotonic()
+        self._responses += 1
+        self._is_stalled = False
         self._finish(batch, response)
 
         if self._loss_topics and isinstance(response, dict):
@@ -269,9 +272,6 @@ class Outbox:
     def _append(
         self, records: list[bytes], topics: tuple[str, ...], options: Json, pending: _PendingReceipt | None
     ) -> None:
-        if not self._queue.size:
-            self._progress = time.monotonic()
-
         for record in records:
             size = len(record) + RECORD_COST
             last = self._queue.newest
@@ -301,7 +301,8 @@ class Outbox:
             if not pending.parts:
                 self._resolve(pending)
 
-        if self._congestion_end and self._queue.size < CONGESTED_BYTES:
+        if self._queue.size < CONGESTED_BYTES:
+            self._is_stalled = False
             self._end_congestion()
 
     def _report(self, batch: OutgoingBatch, loss: SwitchboardError) -> None:
@@ -324,6 +325,10 @@ class Outbox:
 
         if pending.future:
             pending.future.set_result(pending.receipt)
+
+    def _end_wait(self, responses_before: int) -> None:
+        self._is_stalled = self._responses == responses_before and self._queue.size >= CONGESTED_BYTES
+        self._end_congestion()
 
     def _end_congestion(self) -> None:
         with self._lock:
