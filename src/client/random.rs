@@ -10,6 +10,11 @@ pub(crate) fn token() -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Any number.
+pub(crate) fn number() -> usize {
+    usize::from_le_bytes(random())
+}
+
 /// Duration that is longer or shorter than `around` by up to a fifth, so that many processes do not
 /// act at the same time.
 pub(crate) fn jittered(around: Duration) -> Duration {

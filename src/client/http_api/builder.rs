@@ -3,14 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client as Pool;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::{ClientConfig, RootCertStore};
 
+use super::connections::system_lookup;
 use super::endpoint::Endpoint;
 use super::requests::Apis;
 use super::{Client, Error};
@@ -20,13 +17,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest time for which a process keeps a push while the message store restarts.
 const STORE_WAIT: Duration = Duration::from_secs(15);
-
-/// Maximum wait for a connection, after which the next API is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Lifetime of an idle connection. Shorter than in servers, so that a pooled connection is rarely
-/// closed already.
-const POOL_IDLE: Duration = Duration::from_secs(4);
 
 /// Settings of a [`Client`].
 #[derive(Clone)]
@@ -136,16 +126,7 @@ impl ClientBuilder {
         let tls = tls(&self.authorities, is_encrypted)
             .map_err(|error| Error::argument(error.to_string()))?;
 
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let pool = Pool::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(POOL_IDLE)
-            .build(HttpsConnector::from((tcp, tls)));
-
-        let apis = Arc::new(Apis::new(pool, endpoints));
+        let apis = Arc::new(Apis::new(endpoints, &tls, system_lookup));
         Ok(Client {
             apis,
             within,
@@ -158,7 +139,7 @@ impl ClientBuilder {
 
 /// Reason why there is no TLS configuration.
 #[derive(Debug, thiserror::Error)]
-enum TlsError {
+pub(super) enum TlsError {
     #[error("an authority can't be used: {0}")]
     Pem(#[from] pem::Error),
     #[error("an authority can't be used: {0}")]
@@ -175,7 +156,7 @@ enum TlsError {
 }
 
 /// TLS configuration. Without an `https` address, the authorities of the system are not loaded.
-fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, TlsError> {
+pub(super) fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(named) {
         roots.add(certificate?).map_err(TlsError::Certificate)?;

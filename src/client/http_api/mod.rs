@@ -3,6 +3,7 @@
 mod builder;
 mod calls;
 mod change;
+mod connections;
 mod control;
 mod endpoint;
 mod error;

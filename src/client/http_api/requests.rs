@@ -2,19 +2,20 @@
 
 use std::fmt;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
-use hyper::{HeaderMap, Method, Request};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
+use hyper::{HeaderMap, Method, Request, StatusCode};
+use hyper_util::client::legacy::Error as PoolError;
+use rustls::ClientConfig;
 use switchboard_deadline::{Deadline, DeadlineExceeded};
 
 use super::Error;
+use super::connections::{Connections, Lookup};
 use super::endpoint::Endpoint;
 use crate::apis::Failover;
 use crate::gathering::{NoAnswer, Reply, Response, ResultReader};
@@ -77,6 +78,24 @@ impl ApiRequest {
     fn is_write(&self) -> bool {
         self.method != Method::GET
     }
+
+    fn to_http(&self, endpoint: &Endpoint) -> Result<Request<Full<Bytes>>, NoAnswer> {
+        let mut request = Request::new(Full::new(self.body.clone()));
+        *request.method_mut() = self.method.clone();
+        *request.uri_mut() = endpoint.uri(&self.path).map_err(|why| NoAnswer {
+            why,
+            was_sent: false,
+        })?;
+
+        let headers = request.headers_mut();
+        headers.clone_from(&self.headers);
+        headers.extend(endpoint.credentials().clone());
+        headers.insert(USER_AGENT, HeaderValue::from_static(SENDER));
+        if !self.body.is_empty() {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        }
+        Ok(request)
+    }
 }
 
 /// First attempt of a request, which has failed as part of a batch.
@@ -92,7 +111,7 @@ struct RetryableFailure {
     may_have_applied: bool,
 }
 
-/// Successful answer whose body is still unread.
+/// Answer whose body is still unread.
 struct OpenAnswer<'a> {
     endpoint: &'a Endpoint,
     answer: hyper::Response<Incoming>,
@@ -110,35 +129,103 @@ enum BodyError {
     Broken(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// APIs of one cluster, with a pool of connections.
-pub(crate) struct Apis {
-    pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    /// The next request begins at the endpoint that answered last.
-    endpoints: Failover<Endpoint>,
+/// API with its connections.
+struct Api {
+    endpoint: Endpoint,
+    connections: Connections,
 }
 
-impl fmt::Debug for Apis {
+impl fmt::Debug for Api {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Apis")
-            .field("endpoints", &self.endpoints.all())
-            .finish_non_exhaustive()
+        self.endpoint.fmt(f)
     }
 }
 
+impl Api {
+    /// Sends a request to one address of the name after another, until one of them answers.
+    async fn ask(&self, call: &ApiRequest, within: Duration) -> Result<OpenAnswer<'_>, NoAnswer> {
+        let mut attempts = 0;
+        let mut was_sent = false;
+        loop {
+            let turn = self.connections.turn();
+            let missing = match self.ask_at(turn, call, within).await {
+                Ok(open) => {
+                    let status = open.answer.status();
+                    if status == StatusCode::SERVICE_UNAVAILABLE {
+                        self.connections.avoid(turn);
+                    }
+
+                    // A lost request may have taken effect before this refusal.
+                    if was_sent && call.is_write() && !status.is_success() {
+                        let why = format!("no answer from one address, and {status} from the next");
+                        return Err(NoAnswer { why, was_sent });
+                    }
+                    return Ok(open);
+                }
+                Err(missing) => missing,
+            };
+            self.connections.avoid(turn);
+
+            attempts += 1;
+            was_sent |= missing.was_sent;
+            let may_repeat = call.is_repeatable || !was_sent;
+            if !may_repeat || attempts >= self.connections.address_count() {
+                return Err(NoAnswer {
+                    was_sent,
+                    ..missing
+                });
+            }
+        }
+    }
+
+    async fn ask_at(
+        &self,
+        turn: usize,
+        call: &ApiRequest,
+        within: Duration,
+    ) -> Result<OpenAnswer<'_>, NoAnswer> {
+        let request = call.to_http(&self.endpoint)?;
+        let deadline = Deadline::after(within);
+
+        match deadline.limit(self.connections.send(turn, request)).await {
+            Ok(Ok(answer)) => Ok(OpenAnswer {
+                endpoint: &self.endpoint,
+                answer,
+                deadline,
+            }),
+            Ok(Err(error)) => Err(NoAnswer {
+                why: cause(&error),
+                was_sent: !error.is_connect(),
+            }),
+            Err(_) => Err(NoAnswer {
+                why: format!("no answer within {within:?}"),
+                was_sent: true,
+            }),
+        }
+    }
+}
+
+/// APIs of one cluster.
+#[derive(Debug)]
+pub(crate) struct Apis {
+    /// The next request begins at the API that answered last.
+    endpoints: Failover<Api>,
+}
+
 impl Apis {
-    pub(super) fn new(
-        pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
-        endpoints: Vec<Endpoint>,
-    ) -> Self {
+    pub(super) fn new(endpoints: Vec<Endpoint>, tls: &Arc<ClientConfig>, lookup: Lookup) -> Self {
+        let apis = endpoints.into_iter().map(|endpoint| Api {
+            endpoint,
+            connections: Connections::new(Arc::clone(tls), lookup),
+        });
         Self {
-            pool,
-            endpoints: Failover::new(endpoints),
+            endpoints: Failover::new(apis.collect()),
         }
     }
 
     /// URL of the API that answered last.
     pub(crate) fn latest(&self) -> &Endpoint {
-        self.endpoints.at(self.endpoints.first())
+        &self.endpoints.at(self.endpoints.first()).endpoint
     }
 
     /// Sends a request, and reads the whole answer.
@@ -170,10 +257,11 @@ impl Apis {
 
     async fn attempt(&self, api: usize, call: &ApiRequest, reader: Option<&ResultReader>) -> Reply {
         let within = call.wait(self.endpoints.all().len());
-        let deadline = Deadline::after(within);
 
-        let answer = match self.ask(self.endpoints.at(api), call, within).await {
-            Ok(answer) => {
+        let answer = match self.endpoints.at(api).ask(call, within).await {
+            Ok(OpenAnswer {
+                answer, deadline, ..
+            }) => {
                 let read = if !answer.status().is_success() {
                     read_all(answer, ERROR_BYTES_MAX, deadline).await
                 } else if let Some(reader) = reader {
@@ -208,7 +296,7 @@ impl Apis {
         request: &ApiRequest,
         Reply { api, answer }: Reply,
     ) -> Result<Response, Error> {
-        let endpoint = self.endpoints.at(api);
+        let endpoint = &self.endpoints.at(api).endpoint;
         match answer {
             Ok(answer) if answer.status.is_success() => Ok(answer),
             Ok(answer) => Err(Error::of_answer(
@@ -258,24 +346,20 @@ impl Apis {
         let first = failed
             .as_ref()
             .map_or_else(|| self.endpoints.first(), |failed| failed.turn);
-        let attempt = |turn, endpoint, left| {
+        let attempt = |turn, _, left| {
+            let api = self.endpoints.at(turn);
             let failed = failed.take();
             let within = call.wait(left);
             async move {
-                let deadline = Deadline::after(within);
                 let error = match failed {
                     Some(failed) => failed.error,
-                    None => match self.ask(endpoint, call, within).await {
-                        Ok(answer) if answer.status().is_success() => {
+                    None => match api.ask(call, within).await {
+                        Ok(open) if open.answer.status().is_success() => {
                             self.endpoints.prefer(turn);
-                            return ControlFlow::Break(Ok(OpenAnswer {
-                                endpoint,
-                                answer,
-                                deadline,
-                            }));
+                            return ControlFlow::Break(Ok(open));
                         }
-                        Ok(answer) => refusal(endpoint, call, answer, deadline).await,
-                        Err(missing) => unanswered(endpoint, call, &missing),
+                        Ok(open) => refusal(call, open).await,
+                        Err(missing) => unanswered(&api.endpoint, call, &missing),
                     },
                 };
 
@@ -324,51 +408,6 @@ impl Apis {
             Error::Unavailable { why, retry_after }
         })
     }
-
-    async fn ask(
-        &self,
-        endpoint: &Endpoint,
-        call: &ApiRequest,
-        within: Duration,
-    ) -> Result<hyper::Response<Incoming>, NoAnswer> {
-        let mut request = Request::new(Full::new(call.body.clone()));
-        *request.method_mut() = call.method.clone();
-        *request.uri_mut() = endpoint.uri(&call.path).map_err(|why| NoAnswer {
-            why,
-            was_sent: false,
-        })?;
-
-        let headers = request.headers_mut();
-        headers.clone_from(&call.headers);
-        headers.extend(endpoint.credentials().clone());
-        headers.insert(
-            USER_AGENT,
-            SENDER.parse().expect("a name with a version is a header"),
-        );
-        if !call.body.is_empty() {
-            headers.insert(
-                CONTENT_TYPE,
-                "application/json"
-                    .parse()
-                    .expect("a media type is a header"),
-            );
-        }
-
-        match Deadline::after(within)
-            .limit(self.pool.request(request))
-            .await
-        {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(NoAnswer {
-                why: cause(&error),
-                was_sent: !error.is_connect(),
-            }),
-            Err(_) => Err(NoAnswer {
-                why: format!("no answer within {within:?}"),
-                was_sent: true,
-            }),
-        }
-    }
 }
 
 fn unanswered(
@@ -380,13 +419,9 @@ fn unanswered(
 }
 
 /// Error of an answer without success.
-async fn refusal(
-    endpoint: &Endpoint,
-    call: &ApiRequest,
-    answer: hyper::Response<Incoming>,
-    deadline: Deadline,
-) -> Error {
-    match read_all(answer, ERROR_BYTES_MAX, deadline).await {
+async fn refusal(call: &ApiRequest, open: OpenAnswer<'_>) -> Error {
+    let endpoint = open.endpoint;
+    match read_all(open.answer, ERROR_BYTES_MAX, open.deadline).await {
         Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.is_write()),
         Err(why) => Error::without_answer(format!("{endpoint}: {why}"), call.is_write()),
     }
