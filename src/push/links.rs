@@ -207,8 +207,11 @@ impl Links {
         let mut results = Batch::with_capacity(count);
         let mut entered = Some(entered);
         let is_lost = |result: &DeliveryResult| {
-            use DeliveryFailure::{NoAnswer, NotSent, StreamLost};
-            matches!(result.failure, Some(NotSent | StreamLost | NoAnswer))
+            use DeliveryFailure::{NoAnswer, NotSent, StreamLate, StreamLost};
+            matches!(
+                result.failure,
+                Some(NotSent | StreamLost | StreamLate | NoAnswer)
+            )
         };
 
         // No part may overtake one that is lost or late.

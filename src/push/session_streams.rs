@@ -2,7 +2,7 @@
 //!
 //! Messages that meet no stream wait for the next one. So do keyed messages that were on a stream
 //! when it broke, because a process writes those only once. Every message without an answer of the
-//! process leaves a notice, so a carrier has nothing to hand over.
+//! process enters the backlog of its sender, so a carrier has nothing to hand over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +82,11 @@ impl<V: View, L: Local> Router<V, L> {
         for (delivery, result) in deliveries.iter().zip(&mut results) {
             let (failure, cause) = match result.failure {
                 None => continue,
+                // The attempt has put it into the backlog.
+                Some(DeliveryFailure::StreamLate) => {
+                    result.failure = Some(DeliveryFailure::NoAnswer);
+                    continue;
+                }
                 Some(DeliveryFailure::NotSent | DeliveryFailure::Busy) => {
                     (DeliveryFailure::NotSent, Failure::Unreachable)
                 }
@@ -306,6 +311,12 @@ impl<V: View, L: Local> Router<V, L> {
             && let Some(index) = last_answer
         {
             open.note_answer(index);
+        }
+
+        for (delivery, result) in deliveries.iter().zip(&results) {
+            if result.failure == Some(DeliveryFailure::StreamLate) {
+                self.notices.add_late(id_of(epoch, session), delivery);
+            }
         }
 
         if results.last().is_some_and(|last| is_loss(last.failure)) {

@@ -374,6 +374,9 @@ pub enum DeliveryFailure {
     /// A session stream, or the link to its carrier, has broken. The process may have the message.
     /// Senders of 0.4.0 read this as `NoAnswer`.
     StreamLost,
+    /// A message for a process is in its session stream, and is lost only with that stream. Senders
+    /// of 0.4.0 read this as `NoAnswer`.
+    StreamLate,
     /// The gateway may have written the message.
     #[serde(other)]
     NoAnswer,

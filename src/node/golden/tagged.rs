@@ -142,13 +142,17 @@ fn ordered_and_binary_deliveries_keep_their_form() {
     };
     check_frame("ordered-delivery-15.hex", &LinkRequest::Tagged(batch));
 
-    let results = [DeliveryFailure::StreamLost.into()].into_iter().collect();
-    let results = LinkAnswer::Tagged(BatchResults {
-        id: 1,
-        results,
-        early: None,
-    });
-    check_frame("lost-stream-15.hex", &results);
+    for (file, failure) in [
+        ("lost-stream-15.hex", DeliveryFailure::StreamLost),
+        ("late-stream-15.hex", DeliveryFailure::StreamLate),
+    ] {
+        let results = LinkAnswer::Tagged(BatchResults {
+            id: 1,
+            results: [failure.into()].into_iter().collect(),
+            early: None,
+        });
+        check_frame(file, &results);
+    }
 }
 
 #[test]

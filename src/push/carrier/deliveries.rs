@@ -58,9 +58,15 @@ async fn result_of_frame(sent: Result<SentFrame, NoResult>, delivery: &Delivery)
         }),
         Err(NoResult::Closed) => DeliveryFailure::NotSent.into(),
         Err(NoResult::Full | NoResult::Stalled) => DeliveryFailure::Busy.into(),
+        Err(NoResult::Late) if is_for_process(delivery) => DeliveryFailure::StreamLate.into(),
         Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
         Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
     }
+}
+
+/// Whether a message has arrived once the process reads it. One for clients can still fail then.
+fn is_for_process(delivery: &Delivery) -> bool {
+    matches!(&delivery.to, Recipients::Broadcast(filter) if filter.is_for_process)
 }
 
 /// Result of a push that all its connections have, or that the process has taken. A broadcast to

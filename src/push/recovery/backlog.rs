@@ -5,6 +5,9 @@
 //! request time out: if the notice gets no prompt answer either, pushes fail without a wait until
 //! an answer comes. So senders wait once for each stall. On a session stream the notice goes to
 //! the present carrier, which also detects the stalls.
+//!
+//! A message that is only late in a session stream needs no notice if the process answers a later
+//! frame of that stream. So the notice names its receivers only if it goes to another stream.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Epoch, Revision};
+use switchboard_directory::{AttachmentId, Epoch, Revision};
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
@@ -89,9 +92,53 @@ impl fmt::Debug for Backlogs {
 
 #[derive(Default)]
 struct Backlog {
-    /// Receivers that no notice on its way names.
-    missed: MissedPushes,
+    /// Receivers that no notice on its way covers.
+    receivers: Receivers,
     stall: Option<Stall>,
+}
+
+/// Receivers of the pushes without an answer.
+#[derive(Default)]
+struct Receivers {
+    missed: MissedPushes,
+    /// Receivers of the messages that are late in a session stream.
+    late: MissedPushes,
+    /// Number of the oldest attachment with such messages.
+    late_at: Option<u64>,
+}
+
+impl Receivers {
+    fn add(&mut self, more: Self) {
+        merge(&mut self.missed, more.missed);
+        merge(&mut self.late, more.late);
+        self.late_at = self.late_at.into_iter().chain(more.late_at).min();
+    }
+
+    fn is_empty(&self) -> bool {
+        self.missed == MissedPushes::default() && self.late == MissedPushes::default()
+    }
+
+    /// Notice for the stream of an attachment. It may name nobody, and still gets an answer.
+    fn notice_for(&self, attachment: Option<u64>) -> MissedPushes {
+        let mut notice = self.missed.clone();
+        if self.late_at != attachment {
+            merge(&mut notice, self.late.clone());
+        }
+        notice
+    }
+}
+
+fn merge(into: &mut MissedPushes, more: MissedPushes) {
+    into.connections.extend(more.connections);
+    into.topics.extend(more.topics);
+
+    let names = into.connections.len() + into.topics.len();
+    if into.all || more.all || names > NAMES_MAX.get() {
+        *into = MissedPushes {
+            all: true,
+            ..MissedPushes::default()
+        };
+    }
 }
 
 /// Suspected stall of a gateway. Dropping it wakes the pushes that wait.
@@ -102,20 +149,8 @@ struct Stall {
 }
 
 impl Backlog {
-    fn add(&mut self, more: MissedPushes, failure: Failure) {
-        let MissedPushes {
-            connections,
-            topics,
-            all,
-        } = &mut self.missed;
-        connections.extend(more.connections);
-        topics.extend(more.topics);
-        if *all || more.all || connections.len() + topics.len() > NAMES_MAX.get() {
-            self.missed = MissedPushes {
-                all: true,
-                ..MissedPushes::default()
-            };
-        }
+    fn add(&mut self, more: Receivers, failure: Failure) {
+        self.receivers.add(more);
 
         if failure.is_stall() && self.stall.is_none() {
             self.stall = Some(Stall {
@@ -202,24 +237,12 @@ impl MissedNotices {
         trace: Option<&Trace>,
         failure: Failure,
     ) {
-        let Backlogs {
-            process,
-            warnings,
-            by_session,
-            ..
-        } = &*self.backlogs;
-
-        let labels = [("process", Arc::clone(process))];
-        if push.message.is_volatile {
-            metrics::counter!("switchboard_gateway_volatile_drops_total", &labels).increment(1);
-            return;
-        }
-        metrics::counter!("switchboard_custom_gateway_misses_total", &labels).increment(1);
-        if failure == Failure::Unusable {
+        self.count(push);
+        if push.message.is_volatile || failure == Failure::Unusable {
             return;
         }
 
-        if warnings.is_due() {
+        if self.backlogs.warnings.is_due() {
             let url = if let Way::Url(url) = &way {
                 Some(without_secrets(url))
             } else {
@@ -235,17 +258,50 @@ impl MissedNotices {
             );
         }
 
+        let missed = Receivers {
+            missed: receivers(push),
+            ..Receivers::default()
+        };
+        self.enter(epoch, way, missed, failure);
+    }
+
+    /// Records a message that waits in the stream of this attachment.
+    pub(crate) fn add_late(&self, stream: AttachmentId, push: &Delivery) {
+        self.count(push);
+        if push.message.is_volatile {
+            return;
+        }
+
+        let late = Receivers {
+            late: receivers(push),
+            late_at: Some(stream.number),
+            ..Receivers::default()
+        };
+        self.enter(stream.epoch, Way::Stream, late, Failure::Broken);
+    }
+
+    fn count(&self, push: &Delivery) {
+        let labels = [("process", Arc::clone(&self.backlogs.process))];
+        if push.message.is_volatile {
+            metrics::counter!("switchboard_gateway_volatile_drops_total", &labels).increment(1);
+        } else {
+            metrics::counter!("switchboard_custom_gateway_misses_total", &labels).increment(1);
+        }
+    }
+
+    fn enter(&self, epoch: Epoch, way: Way, receivers: Receivers, failure: Failure) {
         // Each backlog has one task, which removes the backlog when it ends.
         let start = || {
             self.tasks
                 .run(Arc::clone(&self.backlogs).notify(epoch, way));
             Backlog::default()
         };
-        by_session
+        self.backlogs
+            .by_session
             .lock()
             .entry(epoch)
             .or_insert_with(start)
-            .add(receivers(push), failure);
+            .add(receivers, failure);
     }
 }
 
@@ -257,20 +313,20 @@ impl Backlogs {
             Way::Stream => STREAM_PAUSE,
         };
 
-        while let Some(missed) = self.take(epoch) {
+        while let Some(receivers) = self.take(epoch) {
             let failure = match &way {
                 Way::Url(url) => {
-                    let notice = EmptyPush::of_notice(&missed);
+                    let notice = EmptyPush::of_notice(&receivers.missed);
                     post(&self.http, url, &notice, None, NOTICE_TIMEOUT)
                         .await
                         .err()
                 }
-                Way::Stream => self.notify_on_stream(epoch, &missed).await.err(),
+                Way::Stream => self.notify_on_stream(epoch, &receivers).await.err(),
             };
 
             // A repetition would not help against an unusable URL.
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
-            self.conclude(epoch, missed, failure);
+            self.conclude(epoch, receivers, failure);
             // A notice that has timed out has waited long enough.
             if failure.is_some_and(|failure| !failure.is_stall()) {
                 sleep(random::jittered(pause, 0.2)).await;
@@ -278,9 +334,11 @@ impl Backlogs {
         }
     }
 
-    async fn notify_on_stream(&self, epoch: Epoch, missed: &MissedPushes) -> Result<(), Failure> {
+    async fn notify_on_stream(&self, epoch: Epoch, receivers: &Receivers) -> Result<(), Failure> {
         let session = self.view.session(epoch).value.ok_or(Failure::Unusable)?;
-        let ask = GatewayAsk::Missed(missed.clone());
+        let attachment = session.attachment.as_ref().map(|at| at.number);
+        let ask = GatewayAsk::Missed(receivers.notice_for(attachment));
+
         let answer = self
             .links
             .ask_session(epoch, &session, ask, STREAM_NOTICE_TIMEOUT)
@@ -289,19 +347,19 @@ impl Backlogs {
     }
 
     /// Takes the receivers for the next notice. Without any, the backlog ends.
-    fn take(&self, epoch: Epoch) -> Option<MissedPushes> {
+    fn take(&self, epoch: Epoch) -> Option<Receivers> {
         let is_live = self.view.session(epoch).value.is_some();
         let by_session = &mut *self.by_session.lock();
-        let missed = std::mem::take(&mut by_session.get_mut(&epoch)?.missed);
-        if is_live && missed != MissedPushes::default() {
-            return Some(missed);
+        let receivers = std::mem::take(&mut by_session.get_mut(&epoch)?.receivers);
+        if is_live && !receivers.is_empty() {
+            return Some(receivers);
         }
 
         by_session.remove(&epoch);
         None
     }
 
-    fn conclude(&self, epoch: Epoch, missed: MissedPushes, failure: Option<Failure>) {
+    fn conclude(&self, epoch: Epoch, receivers: Receivers, failure: Option<Failure>) {
         let by_session = &mut *self.by_session.lock();
         let backlog = by_session
             .get_mut(&epoch)
@@ -311,7 +369,7 @@ impl Backlogs {
             backlog.stall = None;
         }
         if let Some(failure) = failure {
-            backlog.add(missed, failure);
+            backlog.add(receivers, failure);
         }
     }
 }

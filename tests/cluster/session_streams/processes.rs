@@ -101,6 +101,28 @@ async fn pushes_follow_each_other_in_order_without_results_and_a_loss_names_thei
     assert_eq!(next.take().await["missed"]["topics"][0], "a");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_to_a_stalled_process_is_missed_only_if_its_stream_ends() {
+    let cluster = Cluster::start(1, 2).await;
+    let mut sender = start(&cluster, ("gw-1", "sender"), &[]).await;
+    let mut near = start(&cluster, ("gw-1", "near"), &["a"]).await;
+    let mut far = start(&cluster, ("gw-2", "far"), &["a"]).await;
+    let moving = start(&cluster, ("gw-2", "moving"), &["a"]).await;
+
+    let (_, body) = sender.request("push", push(&["a"], 1)).await;
+    assert_eq!(body["unanswered"].as_array().unwrap().len(), 3, "{body}");
+
+    for receiver in [&mut near, &mut far] {
+        assert_eq!(receiver.take().await["data"], 1);
+        let nobody = json!({ "connections": [], "topics": [], "all": false });
+        assert_eq!(receiver.take().await["missed"], nobody);
+    }
+
+    let mut next = moving.moved(&cluster, "gw-1", ("moving", 2)).await;
+    drop(moving);
+    assert_eq!(next.take().await["missed"]["topics"][0], "a");
+}
+
 fn split(topics: &[&str], data: &Value) -> Value {
     json!({
         "sessions_of": topics, "fallback": "base", "split": true, "data": data, "ack": "none", "timeout_ms": LONG_MS,
