@@ -89,14 +89,16 @@ jobs:
           MAVEN_SIGNING_KEY: ${{ secrets.MAVEN_SIGNING_KEY }}
           MAVEN_SIGNING_PASSPHRASE: ${{ secrets.MAVEN_SIGNING_PASSPHRASE }}
 
+  # The maintainer pushes this tag. GitHub refuses a tag from a workflow's token once the workflow
+  # files of the tagged commit differ from those of the branches.
   go:
     needs: download
     runs-on: ubuntu-24.04
     timeout-minutes: 10
-    environment: publish
-    permissions:
-      contents: write
     steps:
-      # The checkout keeps its credentials for the push.
       - uses: actions/checkout@v6
-      - run: deploy/package/publish go "$TAG"
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: The release has the tag of deploy/package/publish go
+        run: git tag --points-at HEAD | grep -xF "clients/go/$TAG"

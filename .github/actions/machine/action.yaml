@@ -7,6 +7,6 @@ runs:
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       shell: bash
     # For the programs that Debian lacks.
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
