@@ -72,6 +72,12 @@ conda_install() {
     has micromamba && micromamba create --quiet --yes --prefix "$tools/$1" --channel conda-forge "${@:2}"
 }
 
+# use_conda PACKAGE VERSION: installs that version once, and puts its programs first in PATH.
+use_conda() {
+    [[ -d $tools/$1-$2/bin ]] || conda_install "$1-$2" "$1=$2" || missing "$1 $2, which micromamba can't install"
+    PATH=$tools/$1-$2/bin:$PATH
+}
+
 install_debian_programs() {
     local entry packages=()
     for entry in $debian_programs; do

@@ -1,8 +1,9 @@
 # The projects of .ci/recipes. Each function LIBRARY_file or LIBRARY_git begins in an empty folder.
-# shellcheck shell=bash disable=SC2154 # the script sets `checkout`, `hosted`, `target` and `work`
+# shellcheck shell=bash disable=SC2154 # the script sets `checkout`, `module`, `work` and others
 
 page_packages=(react@19.3.1 react-dom@19.3.1 vite@8.4.6)
 service_packages=(typescript@6.0.3 @types/node@20.19.43)
+gradle_version=9.3
 
 use_pnpm() {
     [[ -d $work/pnpm ]] || npm install --prefix "$work/pnpm" pnpm@12.31.0
@@ -131,6 +132,11 @@ go_file() {
 }
 
 go_git() {
+    if [[ $module == *.* ]]; then
+        # Go would ask the publisher's host for the module.
+        [[ $module == git.example.test/* ]] || { echo "SKIPPED go_git: --renamed tests this recipe" >&3 && return; }
+        [[ $(block Go 2) != *replace* ]] || fail "a module path with a host needs no replace"
+    fi
     REPOSITORY=$hosted GOPRIVATE=git.example.test use_go 2
 }
 
@@ -141,7 +147,7 @@ use_go() {
     go mod init outside
     go mod edit -replace github.com/gorilla/websocket=/usr/share/gocode/src/github.com/gorilla/websocket
     follow Go "$1"
-    cat >main.go <<'PROGRAM'
+    cat >main.go <<PROGRAM
 package main
 
 import (
@@ -150,7 +156,7 @@ import (
 	"log"
 	"os"
 
-	"switchboard"
+	"$module"
 )
 
 func main() {
@@ -170,17 +176,47 @@ PROGRAM
     says_offline ./outside
 }
 
-# Debian's repository stands in for Maven Central. Maven writes the library into its local
-# repository, so it gets a copy of Debian's.
 java_file() {
-    local repository=$work/maven classes jar
     follow Java 1
-    cat >pom.xml <<POM
+    follow "Java with Maven" 1
+    top_pom "$(block "Java with Maven" 3)" >pom.xml
+    write_java .
+    enter_clone
+    use_maven .
+
+    jar --list --file "$(find third_party -name "*-$VERSION.jar")" | grep -x META-INF/LICENSE
+    jar --list --file "$(find third_party -name '*-sources.jar')" | grep -x switchboard/service/Service.java
+}
+
+# Maven with modules, started in the top folder and in that of a module.
+modules_file() {
+    follow Java 1
+    follow "Java with Maven" 1
+    top_pom '<packaging>pom</packaging><modules><module>server</module></modules>' >pom.xml
+    write_java server
+    cat >server/pom.xml <<POM
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <parent><groupId>example</groupId><artifactId>outside</artifactId><version>1</version></parent>
+  <artifactId>server</artifactId>
+  $(block "Java with Maven" 3)
+</project>
+POM
+    enter_clone
+    use_maven server
+    cd server
+    use_maven .
+}
+
+# top_pom ELEMENTS
+top_pom() {
+    cat <<POM
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>example</groupId><artifactId>outside</artifactId><version>1</version>
   <properties><maven.compiler.release>17</maven.compiler.release></properties>
-  $(block Java 2)
+  $(block "Java with Maven" 2)
+  $1
   <!-- Debian's Jackson, because the build is offline. A property would not reach a dependency. -->
   <dependencyManagement><dependencies><dependency>
     <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>2.x</version>
@@ -191,8 +227,12 @@ java_file() {
   </plugins></build>
 </project>
 POM
-    mkdir -p src/main/java
-    cat >src/main/java/Main.java <<'PROGRAM'
+}
+
+# write_java FOLDER
+write_java() {
+    mkdir -p "$1/src/main/java"
+    cat >"$1/src/main/java/Main.java" <<'PROGRAM'
 import switchboard.service.Push;
 import switchboard.service.Service;
 
@@ -204,14 +244,46 @@ public class Main {
     }
 }
 PROGRAM
-    enter_clone
+}
+
+# use_maven FOLDER: Debian's repository stands in for Maven Central. Maven writes the library into
+# its local repository, so each build gets a new copy of Debian's.
+use_maven() {
+    local repository=$work/maven classes jar
+    rm -rf "$repository"
     cp --recursive --symbolic-link /usr/share/maven-repo "$repository"
     mvn --offline --batch-mode --strict-checksums -Daether.offline.protocols=file "-Dmaven.repo.local=$repository" compile
+
     jar=$(find "$repository" -name "switchboard-service-$VERSION.jar")
     classes=$(printf ':%s' "$jar" /usr/share/java/jackson-{core,databind,annotations}.jar)
-    says_offline java -cp "target/classes$classes" Main
-    jar --list --file "$jar" | grep -x META-INF/LICENSE
-    jar --list --file "$(find third_party -name '*-sources.jar')" | grep -x switchboard/service/Service.java
+    says_offline java -cp "$1/target/classes$classes" Main
+}
+
+# One subproject for each of Gradle's two languages, with Debian's repository as in `use_maven`.
+gradle_file() {
+    local script
+    use_conda gradle "$gradle_version"
+    follow Java 1
+    echo 'include("kotlin", "groovy")' >settings.gradle
+    for script in kotlin/build.gradle.kts groovy/build.gradle; do
+        write_java "${script%/*}"
+        cat >"$script" <<SCRIPT
+plugins { id("application") }
+application { mainClass = "Main" }
+$(block "Java with Gradle" 1)
+SCRIPT
+    done
+    enter_clone
+
+    cat >"$work/debian.gradle" <<'SCRIPT'
+gradle.afterProject { project ->
+    project.repositories.findByName('MavenRepo')?.url = 'file:///usr/share/maven-repo'
+    project.configurations.configureEach { resolutionStrategy.force 'com.fasterxml.jackson.core:jackson-databind:2.x' }
+}
+SCRIPT
+    gradle --offline --no-daemon --gradle-user-home "$work/gradle" --init-script "$work/debian.gradle" installDist
+    says_offline kotlin/build/install/kotlin/bin/kotlin
+    says_offline groovy/build/install/groovy/bin/groovy
 }
 
 # The project has the locked crates of the checkout. Cargo's home is new, except for the registry,
