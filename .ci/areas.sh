@@ -23,7 +23,7 @@ rust_area() {
 
 # library_area LANGUAGE PATTERN: the cluster tests whose names match, and the linters.
 library_area() {
-    wanted=(packages library-builds linters tests) targets="--workspace --test cluster" filter="test(/$2/)" linted=$1
+    wanted=(packages library-builds linters supported tests) targets="--workspace --test cluster" filter="test(/$2/)" linted=$1
 }
 
 # select_area NAME: does nothing for a name that is no area and no lane.
@@ -52,7 +52,7 @@ select_area() {
         filter="not ($of_libraries)"
         ;;
     lane-libraries)
-        wanted=(fetch programs packages released library-builds linters tests)
+        wanted=(fetch programs packages released library-builds linters supported tests)
         targets="--workspace --test cluster" filter=$of_libraries
         ;;
     esac

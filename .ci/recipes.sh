@@ -134,7 +134,7 @@ go_file() {
 go_git() {
     if [[ $module == *.* ]]; then
         # Go would ask the publisher's host for the module.
-        [[ $module == git.example.test/* ]] || { echo "SKIPPED go_git: --renamed tests this recipe" >&3 && return; }
+        [[ $module == git.example.test/* ]] || { echo "SKIPPED go_git: --renamed tests this recipe" && return; }
         [[ $(block Go 2) != *replace* ]] || fail "a module path with a host needs no replace"
     fi
     REPOSITORY=$hosted GOPRIVATE=git.example.test use_go 2

@@ -50,6 +50,7 @@ jobs:
         part:
           - long
           - libraries
+          - versions
           - interfaces
           - faults
           - lifetime
