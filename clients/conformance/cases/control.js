@@ -9,8 +9,8 @@ import { callThrough } from './calls.js';
  * @import { Trial } from '../harness/trial.js'
  */
 
-/** Close codes: by a service or a ban, by a policy, at the limit, for a drain, and in doubt. */
-export const CLOSE = { kicked: 4003, superseded: 4004, limit: 4105, restart: 1012, tryAgain: 1013 };
+/** Close codes: by a service or a ban, by a policy, at two limits, for a drain, and in doubt. */
+export const CLOSE = { kicked: 4003, superseded: 4004, limit: 4105, slow: 4130, restart: 1012, tryAgain: 1013 };
 
 /** @param {Trial} trial */
 export async function newestWins(trial) {

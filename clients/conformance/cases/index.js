@@ -5,6 +5,7 @@ import * as control from './control.js';
 import * as delivery from './delivery.js';
 import * as ledger from './ledger.js';
 import * as mistakes from './mistakes.js';
+import * as monitoring from './monitoring.js';
 import * as outages from './outages.js';
 import * as payloads from './payloads.js';
 import * as rooms from './rooms.js';
@@ -25,6 +26,8 @@ export const STEADY = new Map([
   ['repeats', delivery.repeatedPushes],
   ['order', delivery.order],
   ['stalled-client', ledger.stalledClient],
+  ['slow-client', monitoring.slowClient],
+  ['trace', monitoring.traceContext],
   ['join', rooms.pushAfterJoin],
   ['leave', rooms.leave],
   ['queries', rooms.queries],
@@ -61,6 +64,7 @@ export const MINORITY = new Map([
  */
 export const FAULTS = new Map([
   ['unreachable', mistakes.unreachableCluster],
+  ['status', monitoring.status],
   ['abandoned-socket', outages.abandonedSocket],
   ['restarted-balancer', outages.restartedBalancer],
   ['empty-cluster', outages.emptyCluster],

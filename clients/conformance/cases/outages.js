@@ -6,6 +6,7 @@ import { APP } from '../harness/testbed.js';
 import { eventually, show } from '../harness/time.js';
 import { correspond } from './ledger.js';
 import { CLOSE, assertClosed } from './control.js';
+import { assertLost, assertRegained } from './monitoring.js';
 import { offlineReason } from './workers.js';
 
 /**
@@ -162,8 +163,10 @@ export async function pausedSocket(trial) {
   const event = trial.name('published');
   publisher.publish(topic, event, '7', { volatile: true });
   await witness.until(`gets ${event}`, () => witness.find('push', event));
+  await assertLost(witness);
 
   await cluster.heal();
+  await assertRegained(witness);
   for (const client of [audience, ...receivers.map((receiver) => receiver.client)]) {
     await client.until('gets missed after its pause', () => client.hasMissedSince(lostAt));
   }

@@ -15,7 +15,7 @@ import { PATIENCE_MS, eventually } from './time.js';
  * @property {Variables} [variables] further ones for the command
  */
 
-const PORT = 8000;
+export const PORT = 8000;
 
 /** Deadline of a start, which may include a build. */
 const START_MS = 4 * PATIENCE_MS;

@@ -159,7 +159,7 @@ export class Service {
 }
 
 /** @param {Target} target */
-function pushPath({ user, connection, topic, topics, session }) {
+export function pushPath({ user, connection, topic, topics, session }) {
   if (user) return `/v1/users/${encodeURIComponent(user)}/push`;
   if (connection) return `/v1/connections/${connection}/push`;
   if (topic) return `/v1/topics/${encodeURIComponent(topic)}/push`;

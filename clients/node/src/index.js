@@ -34,11 +34,13 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./pushes.js').UserResult} UserResult
  * @typedef {import('./registry/deliveries.js').Client} Client
  * @typedef {import('./registry/deliveries.js').Message} Message
+ * @typedef {import('./registry/health.js').RegistryStatus} RegistryStatus
  * @typedef {import('./registry/open-calls.js').IncomingCall} IncomingCall
  * @typedef {import('./registry/registration.js').Owner} Owner
  * @typedef {import('./registry/registration.js').RegisterOptions} RegisterOptions
  * @typedef {import('./registry/registration.js').Registration} Registration
  * @typedef {import('./registry/registry.js').RegistrySettings} RegistrySettings
+ * @typedef {import('./registry/trace.js').Trace} Trace
  * @typedef {import('./service.js').Connection} Connection
  * @typedef {import('./service.js').ReadOptions} ReadOptions
  * @typedef {import('./service.js').Topic} Topic

@@ -12,7 +12,7 @@ const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
 const CLUSTER = ['apis', 'key', 'app', 'ca'];
 const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'reattachMs', 'callsMax'];
 const POLICY = ['policy', 'per', 'max'];
-const CALLBACKS = ['onDrain', 'onError', 'onRecovery'];
+const CALLBACKS = ['onDrain', 'onError', 'onRecovery', 'onClusterLost', 'onClusterRegained'];
 
 /** Options of a push that do nothing inside its message. */
 const BESIDE_PUSH = ['idempotencyKey', 'deadlineMs', ...FRESHNESS];

@@ -21,10 +21,18 @@ const registry = new Registry({
   reattachMs: REATTACH_MS ? Number(REATTACH_MS) : undefined,
   onDrain: () => sockets.forEach((socket) => socket.close(1012)),
   onMessage: (message) => sockets.forEach((socket) => write(socket, 'message', message)),
+  onClusterLost: () => events.push('lost'),
+  onClusterRegained: () => events.push('regained'),
 });
 
 /** @type {Set<WebSocket>} */
 const sockets = new Set();
+
+/** @type {string[]} */
+const events = [];
+
+/** Result of all writes to a socket after `block`. @type {WeakMap<WebSocket, Promise<boolean>>} */
+const blocks = new WeakMap();
 
 /**
  * @param {WebSocket} socket
@@ -41,7 +49,7 @@ function send(socket, frame) {
  */
 function write(socket, type, message) {
   if (message.data instanceof Buffer) socket.send(message.data);
-  else send(socket, { type, ...message });
+  else send(socket, { type, ...message, ...message.trace });
   return socket.readyState === socket.OPEN;
 }
 
@@ -52,11 +60,11 @@ function write(socket, type, message) {
  */
 function clientOf(socket, answers) {
   return {
-    push: (message) => write(socket, 'push', message),
+    push: (message) => blocks.get(socket) ?? write(socket, 'push', message),
     close: (code, reason) => socket.close(code, reason),
     missed: () => send(socket, { type: 'missed' }),
-    async answerCall({ id, event, data }, signal) {
-      send(socket, { type: 'call', id, event, data });
+    async answerCall({ id, event, data, trace }, signal) {
+      send(socket, { type: 'call', id, event, data, ...trace });
       signal.addEventListener('abort', () => send(socket, { type: 'cancel', id }));
       const [answer] = await once(answers, `re:${id}`, { signal });
       if (answer.error) throw new HandlerError(answer.error.code, answer.error.message);
@@ -76,11 +84,12 @@ function push({ user, connection, topic, topics, session, event, data, data_b64 
 }
 
 /**
+ * @param {WebSocket} socket
  * @param {Registration} registration
  * @param {any} command
  * @returns {Promise<object | void>} fields of `done`
  */
-async function run(registration, command) {
+async function run(socket, registration, command) {
   switch (command.do) {
     case 'join':
       return (await registry.join(registration, command.topic)) ? {} : { error: 'closed or left' };
@@ -90,6 +99,13 @@ async function run(registration, command) {
       return { outcome: (await push(command)).outcome };
     case 'serve':
       return { may: await registry.mayServe(registration) };
+    case 'status': {
+      const status = registry.status();
+      return { status: { ...status, error: status.error?.message }, events };
+    }
+    case 'block':
+      blocks.set(socket, new Promise((resolve) => socket.once('close', () => resolve(false))));
+      return {};
     case 'call': {
       const options = { waitMs: command.wait_ms, timeoutMs: command.timeout_ms };
       const result = await registry.call(command.user, command.event, command.data, options);
@@ -115,7 +131,7 @@ async function serve(socket, query) {
   socket.on('message', async (text) => {
     const command = JSON.parse(`${text}`);
     if (command.do === 'answer') return void answers.emit(`re:${command.re}`, command);
-    const fields = await run(registration, command).catch((error) => ({ error: `${error}` }));
+    const fields = await run(socket, registration, command).catch((error) => ({ error: `${error}` }));
     try {
       send(socket, { type: 'done', re: command.id, ...fields });
     } catch {

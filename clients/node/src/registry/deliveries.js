@@ -2,10 +2,16 @@
 import { setMaxListeners } from 'node:events';
 import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 
-/** @import { IncomingCall } from './open-calls.js' */
+/**
+ * @import { IncomingCall } from './open-calls.js'
+ * @import { Trace } from './trace.js'
+ */
 
 /** `timeout_ms` of a push from a release that does not send it: 2 s, less the way back. */
 const TIMEOUT_MS = 1900;
+
+/** Number of writes that may wait for one socket beyond that time. */
+const OVERDUE_MAX = 1024;
 
 /**
  * Push for a client or a process.
@@ -16,6 +22,7 @@ const TIMEOUT_MS = 1900;
  *   client has published. A push of a service never has it
  * @property {unknown} [data] any JSON value; on the session stream also bytes, in a `Buffer`
  * @property {string} [data_b64] with a `deliverUrl`: bytes in base64, in place of `data`
+ * @property {Trace} [trace] trace context of the sender. The JSON of the message leaves it out
  */
 
 /**
@@ -37,20 +44,22 @@ const TIMEOUT_MS = 1900;
 
 /**
  * @typedef {object} Receipt
- * @property {'acked' | 'written' | 'gone' | 'fenced' | 'refused' | 'timeout'} status
+ * @property {'acked' | 'written' | 'gone' | 'fenced' | 'refused' | 'slow' | 'timeout'} status
  * @property {unknown} [reply]
  * @property {'invalid'} [reply_error] in place of a reply without a JSON form
  */
 
 /**
  * @typedef {Receipt | Promise<Receipt>} Outcome
- * @typedef {{ serial: number, client: Pick<Client, 'push' | 'ask'> }} Receiver
+ * @typedef {{ serial: number, client: Pick<Client, 'push' | 'ask'>, writeStarts?: number[] }} Receiver
  */
 
 /** @type {Record<'written' | 'gone' | 'timeout', Receipt>} */
 const RECEIPTS = { written: WRITTEN, gone: { status: 'gone' }, timeout: { status: 'timeout' } };
 
 export class Deliveries {
+  /** Number of the writes that wait for their sockets. */
+  queued = 0;
   #recent = new RecentWrites();
   #report;
 
@@ -77,7 +86,7 @@ export class Deliveries {
 
     const outcomes = targets.map((target) => {
       if ('status' in target) return target;
-      const write = () => this.#writeTo(target.client, message, expiry?.signal);
+      const write = () => this.#writeTo(target, message, expiry?.signal);
       return fingerprint === undefined ? write() : this.#recent.once(id, fingerprint, target.serial, write);
     });
     const isOpen = outcomes.some((outcome) => outcome instanceof Promise);
@@ -89,19 +98,39 @@ export class Deliveries {
   }
 
   /**
-   * @param {Receiver['client']} client
+   * @param {Receiver} receiver
    * @param {Message} message
    * @param {AbortSignal | undefined} signal of a push that wants an acknowledgement
    * @returns {Outcome}
    */
-  #writeTo(client, message, signal) {
+  #writeTo(receiver, message, signal) {
+    const { client } = receiver;
     try {
       const asked = signal && client.ask;
       const result = asked ? asked.call(client, message, signal) : client.push(message);
       if (!asked && typeof result === 'boolean') return receiptOf(result);
-      return Promise.resolve(result).then(asked ? acknowledged : receiptOf, (error) => this.#failure(error, signal));
+
+      const receipt = asked ? Promise.resolve(result).then(acknowledged) : this.#awaitWrite(receiver, result);
+      return receipt.catch((error) => this.#failure(error, signal));
     } catch (error) {
       return this.#failure(error, signal);
+    }
+  }
+
+  /**
+   * @param {Receiver} receiver
+   * @param {unknown} write result of `push`
+   */
+  async #awaitWrite(receiver, write) {
+    receiver.writeStarts ??= [];
+    receiver.writeStarts.push(performance.now());
+    this.queued++;
+
+    try {
+      return receiptOf(await write);
+    } finally {
+      receiver.writeStarts.shift();
+      this.queued--;
     }
   }
 
@@ -114,6 +143,15 @@ export class Deliveries {
     this.#report(error);
     return RECEIPTS.gone;
   }
+}
+
+/**
+ * Whether a socket has too many overdue writes. A burst of any size leaves a quick client open.
+ * @param {Receiver} receiver
+ */
+export function isSlow({ writeStarts }) {
+  const start = writeStarts?.at(OVERDUE_MAX - 1);
+  return start !== undefined && performance.now() - start > TIMEOUT_MS;
 }
 
 /** @param {unknown} isWritten */

@@ -1,6 +1,7 @@
 /** Dispatch of what the cluster delivers to a process: pushes, calls, notices and releases. */
-import { Deliveries } from './deliveries.js';
+import { Deliveries, isSlow } from './deliveries.js';
 import { withKind } from './legacy.js';
+import { withTrace } from './trace.js';
 
 /**
  * @import { Message, Receipt, Receiver } from './deliveries.js'
@@ -41,6 +42,10 @@ export class Dispatcher {
       return true;
     };
     this.#process = { serial: 0, client: { push } };
+  }
+
+  get queuedWrites() {
+    return this.#deliveries.queued;
   }
 
   /**
@@ -172,6 +177,10 @@ export class Dispatcher {
    */
   #target(entry) {
     if (!entry) return { status: 'gone' };
+    if (isSlow(entry)) {
+      this.#session.evictSlow(entry);
+      return { status: 'slow' };
+    }
     if (this.#session.serves(entry)) return entry;
 
     this.#session.skip(entry);
@@ -197,9 +206,9 @@ export class Dispatcher {
  * @param {string} [topic]
  * @returns {Message}
  */
-function messageOf({ event, data, data_b64, from }, topic) {
+function messageOf({ event, data, data_b64, from, trace }, topic) {
   const message = topic === undefined ? { event, data, data_b64 } : { event, topic, data, data_b64 };
-  return from ? { ...message, from } : message;
+  return withTrace(from ? { ...message, from } : message, trace);
 }
 
 /**

@@ -41,6 +41,10 @@ export class HttpLink {
     this.#running = this.#run();
   }
 
+  status() {
+    return { carrier: undefined, reconnects: 0, queuedPushes: this.#pushes.size, queuedPushBytes: 0 };
+  }
+
   /**
    * @param {Target} target
    * @param {Push} push
@@ -78,6 +82,7 @@ export class HttpLink {
         this.#log.recovery(this.#session.id);
         await this.#idle();
       } catch (error) {
+        this.#session.health.cause = /** @type {Error} */ (error);
         this.#log.fault(isTransient(error) ? 'unavailable' : `${error}`, error);
         await pause(RETRY_MS);
       }

@@ -1,5 +1,6 @@
 /** Calls that a custom gateway has passed to its sockets, and that wait for their answers. */
 import { HandlerError } from '../errors.js';
+import { withTrace } from './trace.js';
 
 /** Maximum open calls of one socket, as in the gateways of Switchboard. */
 const PER_SOCKET_MAX = 512;
@@ -12,6 +13,7 @@ const PER_SOCKET_MAX = 512;
  * @property {unknown} data
  * @property {number} timeoutMs time for the answer
  * @property {number} granted revision at which the connection was granted
+ * @property {import('./trace.js').Trace} [trace] trace context of the caller
  */
 
 /**
@@ -48,7 +50,7 @@ export class OpenCalls {
    * @param {AbortSignal} [caller] aborts when the caller gives up
    * @returns {Promise<CallStatus>}
    */
-  async pass({ id, event, data, timeout_ms: timeoutMs, granted }, { serial, client }, caller) {
+  async pass({ id, event, data, timeout_ms: timeoutMs, granted, trace }, { serial, client }, caller) {
     const open = this.#bySerial.get(serial) ?? new Set();
     if (!client.answerCall) return { status: 'unsupported' };
     if (this.#count >= this.#max || open.size >= PER_SOCKET_MAX) return { status: 'busy' };
@@ -73,7 +75,8 @@ export class OpenCalls {
     this.#count++;
 
     try {
-      return await Promise.race([ended, this.#answer(client, { id, event, data, timeoutMs, granted }, handler.signal)]);
+      const call = withTrace({ id, event, data, timeoutMs, granted }, trace);
+      return await Promise.race([ended, this.#answer(client, call, handler.signal)]);
     } finally {
       clearTimeout(timer);
       caller?.removeEventListener('abort', cancel);

@@ -60,6 +60,8 @@ export class Entry {
   topics;
   /** @type {Anonymous | undefined} */
   anonymous;
+  /** Start times of the unfinished writes, the oldest first. @type {number[] | undefined} */
+  writeStarts;
 
   /**
    * Throws a `TypeError` for an invalid user or option.

@@ -10,6 +10,7 @@ import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
 import { Dispatcher } from './dispatch.js';
+import { Health } from './health.js';
 import { HttpLink } from './http-link.js';
 import { Log } from './log.js';
 import { OpenCalls } from './open-calls.js';
@@ -25,6 +26,7 @@ import { topicError } from './topics.js';
  * @import { Names } from '../spelling.js'
  * @import { UserId } from '../users.js'
  * @import { Client, Message } from './deliveries.js'
+ * @import { HealthEvents, RegistryStatus } from './health.js'
  * @import { Anonymous, RegisterOptions, Registration } from './registration.js'
  * @import { EncodedPush } from './stream-pushes.js'
  */
@@ -57,7 +59,7 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  */
 
 /**
- * @typedef {ProcessSettings & Pick<ClusterSettings, 'apis' | 'key' | 'app' | 'ca'>}
+ * @typedef {ProcessSettings & HealthEvents & Pick<ClusterSettings, 'apis' | 'key' | 'app' | 'ca'>}
  *   RegistrySettings
  * @typedef {CallOptions & { idempotencyKey?: string }} OwnPushOptions
  */
@@ -113,7 +115,7 @@ export class Registry {
 
     const log = new Log(settings.onError, settings.onRecovery);
     const calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, log.error);
-    const session = new Session(calls, log, settings.onDrain);
+    const session = new Session(calls, log, new Health(log, settings), settings.onDrain);
     const dispatcher = new Dispatcher(session, calls, log, settings.onMessage);
     this.#log = log;
     this.#session = session;
@@ -147,6 +149,14 @@ export class Registry {
   /** ID of the latest session, such as `s-812`. It changes after a lost lease. */
   get session() {
     return this.#session.id;
+  }
+
+  /**
+   * Snapshot for health checks and metrics. It does not start the registry.
+   * @returns {RegistryStatus}
+   */
+  status() {
+    return { ...this.#session.status(), ...this.#link.status(), queuedWrites: this.#dispatcher.queuedWrites };
   }
 
   /** Opens the session, if no registration or push has done so. */

@@ -8,6 +8,7 @@ import { setLoopTimeout } from './loop-timeout.js';
 /**
  * @import { IncomingMessage } from 'node:http'
  * @import { Socket } from 'node:net'
+ * @import { Trace } from './trace.js'
  */
 
 /** Checks for silence in each heartbeat. */
@@ -236,12 +237,13 @@ export class SessionStream {
     }, this.hello.heartbeat_ms / CHECKS_PER_HEARTBEAT);
   }
 
-  /** @param {{ type: string, seq: number, body: any }} frame */
-  #serve({ type, seq, body: sent }) {
+  /** @param {{ type: string, seq: number, body: any } & Partial<Trace>} frame */
+  #serve({ type, seq, body: sent, traceparent, tracestate }) {
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
     const body = type === 'deliver' && !sent.kind ? withKind(sent) : sent;
+    if (traceparent) body.trace = tracestate ? { traceparent, tracestate } : { traceparent };
     if (typeof body.data_b64 === 'string') {
       body.data = Buffer.from(body.data_b64, 'base64');
       body.data_b64 = undefined;

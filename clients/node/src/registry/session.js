@@ -9,6 +9,7 @@ import { SocketsByUser, isLate, isTakeover } from './takeovers.js';
 import { Topics } from './topics.js';
 
 /**
+ * @import { Health } from './health.js'
  * @import { Log } from './log.js'
  * @import { OpenCalls } from './open-calls.js'
  * @import { Entry, Owner } from './registration.js'
@@ -27,8 +28,8 @@ const CHANGES_MAX = 500;
 /** Size at which a request takes no more sockets. A busy cluster must apply it within 1 s. */
 const SOCKETS_BYTES_MAX = 128 * 1024;
 
-/** Close codes: for a socket that may come back, for one that should not, and at the limit. */
-const CLOSE = { tryAgain: 1013, superseded: 4004, connectionLimit: 4105 };
+/** Close codes: for a socket that may come back, for one that should not, and at two limits. */
+const CLOSE = { tryAgain: 1013, superseded: 4004, connectionLimit: 4105, slow: 4130 };
 
 /** Maximum size of the reason in a close frame. */
 const REASON_BYTES_MAX = 123;
@@ -85,14 +86,18 @@ export class Session {
   #toNotify = new Set();
   /** @type {Map<Entry | undefined, ((value?: unknown) => void)[]>} */
   #waiters = new Map();
+  #registrations = 0;
+  #droppedWrites = 0;
   #isClosed = false;
 
   /**
    * @param {OpenCalls} calls
    * @param {Log} log
+   * @param {Health} health
    * @param {(() => void) | undefined} onDrain
    */
-  constructor(calls, log, onDrain) {
+  constructor(calls, log, health, onDrain) {
+    this.health = health;
     this.#calls = calls;
     this.#log = log;
     this.#onDrain = onDrain;
@@ -116,11 +121,26 @@ export class Session {
     return this.#pending.size > 0 ? RETRY_MS : this.#renewEveryMs;
   }
 
+  status() {
+    const { state, cause } = this.health;
+    const changes = this.#unsent.size + this.topics.unsentCount + this.#inFlight.length;
+    return {
+      state,
+      healthy: state === 'connected' && performance.now() < this.#serveUntil,
+      session: this.id,
+      error: state === 'connected' ? undefined : cause,
+      registrations: this.#registrations,
+      pendingChanges: this.#isClosed ? 0 : changes,
+      droppedWrites: this.#droppedWrites,
+    };
+  }
+
   /** @param {Entry} entry */
   add(entry) {
     this.sockets.set(entry.serial, entry);
     if (entry.anonymous) return;
 
+    this.#registrations++;
     this.#unsent.set(entry.serial, registration(entry));
     this.onChange();
   }
@@ -137,6 +157,7 @@ export class Session {
 
     // A socket that comes and goes during an outage leaves nothing in the queue.
     if (!entry.anonymous) {
+      this.#registrations--;
       const wasUnsent = this.#unsent.delete(serial);
       if (!wasUnsent) this.#unsent.set(serial, { op: 'unregister', serial });
     }
@@ -208,7 +229,18 @@ export class Session {
    * @param {Entry} entry
    */
   skip(entry) {
+    this.#droppedWrites++;
     if (entry.granted) this.#toNotify.add(entry);
+  }
+
+  /**
+   * Closes a socket that has no room for a further write.
+   * @param {Entry} entry
+   */
+  evictSlow(entry) {
+    this.#droppedWrites++;
+    this.#log.refusal('slow', new Error(`a socket of ${entry.fields.user} is closed, because it reads too slowly`));
+    this.#evict(entry, CLOSE.slow, 'slow_consumer');
   }
 
   /**
@@ -288,6 +320,7 @@ export class Session {
     this.draining = answer.draining;
     if (answer.draining && !wasDraining) this.#log.guard(() => this.#onDrain?.());
 
+    this.health.renew(this.#serveUntil - performance.now());
     this.#resumeAll();
   }
 
@@ -299,6 +332,7 @@ export class Session {
   /** Stops serving exclusive connections until the next response. */
   lapse() {
     this.#serveUntil = 0;
+    this.health.lose();
   }
 
   /** @param {Release} request */
@@ -310,6 +344,7 @@ export class Session {
   /** Stops serving everybody. */
   close() {
     this.#isClosed = true;
+    this.health.close();
     for (const entry of this.sockets.values()) this.remove(entry);
     // The end of the session removes all sockets at once.
     this.#unsent.clear();

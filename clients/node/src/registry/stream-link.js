@@ -60,6 +60,7 @@ export class StreamLink {
   /** Index of the next address. A random start spreads the processes over the gateways. */
   #next;
   #attachment = 0;
+  #reconnects = 0;
   /** Stream of the latest attachment. @type {SessionStream | undefined} */
   #current;
   /** The current stream, former ones that still answer, and one that attaches. */
@@ -109,6 +110,10 @@ export class StreamLink {
 
   start() {
     this.#seek();
+  }
+
+  status() {
+    return { carrier: this.#current?.hello.gateway, reconnects: this.#reconnects, ...this.#pushes.status() };
   }
 
   /**
@@ -180,6 +185,9 @@ export class StreamLink {
     if (!this.#needsCarrier) return;
     const error = summary(failures);
     this.#log.fault(error.code, error);
+
+    this.#session.health.cause = error;
+    if (!this.#current) this.#session.health.lose();
   }
 
   /**
@@ -239,6 +247,7 @@ export class StreamLink {
     const former = this.#current;
     this.#current = stream;
     this.#isSyncFailing = false;
+    if (this.#session.id) this.#reconnects++;
 
     this.#session.renew(answer, sentAt);
     this.#sync();
@@ -269,10 +278,11 @@ export class StreamLink {
 
     this.#current = undefined;
     this.#cancelTimer();
-    if (SESSION_OVER.includes(code)) this.#session.lapse();
 
-    const line = `${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`;
-    if (LOGGED_CLOSE_CODES.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
+    const error = new Error(`${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`);
+    this.#session.health.cause = error;
+    if (SESSION_OVER.includes(code)) this.#session.lapse();
+    if (LOGGED_CLOSE_CODES.includes(code)) this.#log.fault(`close ${code}`, error);
 
     this.#session.expectResults();
     // The carrier may end the session unless the next attachment follows at once.
@@ -326,6 +336,7 @@ export class StreamLink {
    */
   #retrySync(status, error) {
     const isOutdated = status === 410 || status === 412;
+    this.#session.health.cause = error;
     if (status === 410) this.#session.lapse();
 
     if (!isOutdated && !isTransient(error)) this.#log.fault(`sync ${error.code}`, error);

@@ -70,6 +70,7 @@ export class StreamPushes {
   #keyPrefix = randomBytes(12).toString('base64url');
   #keys = 0;
   #unsettled = 0;
+  #unsettledBytes = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #sweeper;
   #sweepAt = Infinity;
@@ -78,6 +79,10 @@ export class StreamPushes {
   /** @param {Log} log */
   constructor(log) {
     this.#log = log;
+  }
+
+  status() {
+    return { queuedPushes: this.#unsettled, queuedPushBytes: this.#unsettledBytes };
   }
 
   /**
@@ -112,6 +117,7 @@ export class StreamPushes {
       };
 
       this.#unsettled++;
+      this.#unsettledBytes += bytes;
       if (signal) this.#abortOn(pending, signal);
       this.#enqueue(pending);
     });
@@ -324,6 +330,7 @@ export class StreamPushes {
 
     pending.isSettled = true;
     this.#unsettled--;
+    this.#unsettledBytes -= pending.bytes;
     if (this.#unsettled === 0) this.#onIdle();
     return true;
   }

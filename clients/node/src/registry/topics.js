@@ -45,6 +45,10 @@ export class Topics {
   #watchers = new Map();
   #version = 0;
 
+  get unsentCount() {
+    return this.#unsent.size;
+  }
+
   get hasUnsent() {
     return this.#unsent.size > 0;
   }

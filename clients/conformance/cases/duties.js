@@ -1,0 +1,139 @@
+/** Duties of a server in production, which its library can't take over. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { get } from 'node:http';
+import { createInterface } from 'node:readline';
+import { eventually, show } from '../harness/time.js';
+import { CLOSE } from './control.js';
+
+/** @import { Example, Visitor } from '../harness/example.js' */
+
+const SHORT_MS = '300';
+
+/** Messages that exceed the buffers of a socket, and stay below the write queue of a library. */
+const FILL = { data: 'x'.repeat(60_000), count: 300 };
+
+/** Close code of a server that goes down. */
+const GOING_AWAY = 1001;
+
+export const DUTIES = new Map([
+  ['ping', ping],
+  ['write', write],
+  ['drain', drain],
+  ['sigterm', sigterm],
+]);
+
+/** @param {Example} example */
+async function ping(example) {
+  await example.run({ PING_MS: SHORT_MS });
+
+  // On a stalled machine a pong comes too late, and another client takes over.
+  const visitor = await eventually('a client that answers outlives 3 pings', async () => {
+    const candidate = await example.connect();
+    await eventually('a client gets 4 pings', () => candidate.pings >= 4 || candidate.closeCode);
+    return candidate.pings >= 4 && candidate;
+  });
+
+  visitor.socket.pause();
+  await assertDropped(example, visitor, 'without pongs');
+}
+
+/** @param {Example} example */
+async function write(example) {
+  await example.run({ WRITE_MS: SHORT_MS });
+  const visitor = await example.connect();
+  visitor.socket.pause();
+
+  if (example.isOcpp) requestLongAnswers(visitor);
+  else await pushUntilOffline(example, visitor);
+  await assertDropped(example, visitor, 'with a stuck write');
+}
+
+/** @param {Example} example */
+async function drain(example) {
+  await example.run({});
+  const visitor = await example.connect();
+  const path = `/v1/gateways/${encodeURIComponent(visitor.gateway)}/drain`;
+
+  await example.service.request('POST', path, {});
+  const code = await visitor.closed('at a drain');
+  assert.equal(code, CLOSE.restart, `a drain closes a socket with ${code}`);
+  await example.service.lists(visitor.user, []);
+  await example.open().closed('that is opened during a drain');
+
+  await example.service.request('DELETE', path, undefined, 404);
+  await example.connect();
+}
+
+/** @param {Example} example */
+async function sigterm(example) {
+  await example.run({});
+  const visitor = await example.connect();
+  const reasons = await watchEnds(example);
+
+  await example.process.terminate();
+  const code = await visitor.closed('at SIGTERM');
+  assert([GOING_AWAY, CLOSE.restart].includes(code), `SIGTERM closes a socket with ${code}`);
+
+  const reason = await eventually('the session ends', () => reasons.get(visitor.gateway));
+  assert(!['died', 'expired'].includes(reason), `the server leaves its session open, which ends as ${show(reason)}`);
+}
+
+/**
+ * OCPP has no pushes, but each answer repeats the ID of its request.
+ * @param {Visitor} charger
+ */
+function requestLongAnswers(charger) {
+  for (let count = 0; count < FILL.count; count++) {
+    charger.socket.send(JSON.stringify([2, `${count}${FILL.data}`, 'Heartbeat', {}]));
+  }
+}
+
+/**
+ * @param {Example} example
+ * @param {Visitor} visitor
+ */
+async function pushUntilOffline({ service }, { user }) {
+  for (let count = 0; count < FILL.count; count++) {
+    const outcome = await eventually('a stuck write ends, or its user goes offline', async () => {
+      const latest = await service.push({ user }, { event: 'fill', data: FILL.data });
+      return ['delivered', 'offline'].includes(latest) && latest;
+    });
+    if (outcome === 'offline') return;
+  }
+}
+
+/**
+ * Checks that the server gives up a client that reads nothing, not even a close frame.
+ * @param {Example} example
+ * @param {Visitor} visitor
+ * @param {string} occasion
+ */
+async function assertDropped(example, visitor, occasion) {
+  const isOffline = async () => (await example.service.connections(visitor.user)).length === 0;
+  await eventually(`a user ${occasion} goes offline`, isOffline);
+
+  visitor.socket.resume();
+  await visitor.closed(occasion);
+  example.process.assertRuns();
+}
+
+/**
+ * Starts to collect the reasons for which sessions end, by the names of their processes.
+ * @param {Example} example
+ */
+async function watchEnds({ api }) {
+  const response = await eventually('a watch starts', async () => {
+    const request = get(`${api}/v1/watch?types=gateway.down`, { headers: { Accept: 'application/x-ndjson' }, agent: false });
+    const [attempt] = await once(request, 'response');
+    return attempt.statusCode === 200 && attempt;
+  });
+
+  /** @type {Map<string, string>} */
+  const reasons = new Map();
+  createInterface(response).on('line', (line) => {
+    const { gateway, reason } = JSON.parse(line || '{}');
+    if (gateway) reasons.set(gateway, reason);
+  });
+  return reasons;
+}

@@ -1,0 +1,18 @@
+/** Trace context of the messages and calls that a process gets. */
+
+/**
+ * W3C Trace Context of the sender's request. It can be the carrier for OpenTelemetry's `extract`.
+ * @typedef {{ traceparent: string, tracestate?: string }} Trace
+ */
+
+/**
+ * Adds the property `trace`. It is not enumerable, because servers write whole messages to their
+ * clients, which should not see it.
+ * @template {object} T
+ * @param {T} delivery
+ * @param {Trace | undefined} trace
+ * @returns {T}
+ */
+export function withTrace(delivery, trace) {
+  return trace ? Object.defineProperty(delivery, 'trace', { value: trace, writable: true }) : delivery;
+}
