@@ -14,6 +14,7 @@ const {
   PORT = '8000',
   LEASE_MS = '3000',
   PING_MS = '30000',
+  WRITE_MS = '10000',
 } = process.env;
 
 /** Longest user ID that Switchboard accepts. */
@@ -73,21 +74,21 @@ sockets.on('connection', async (socket, request) => {
 
   /** @type {import('switchboard-service').Client} */
   const client = {
-    push: (message) => new Promise((resolve) => socket.send(JSON.stringify(message), (error) => resolve(!error))),
+    push: (message) => send(socket, message),
     close: (code, reason) => socket.close(code, reason),
     // The client then loads its state again.
-    missed: () => socket.send(JSON.stringify({ from: NAME, missed: true })),
+    missed: () => send(socket, { from: NAME, missed: true }),
   };
   const connection = registry.register(user, client, { policy: 'newest_wins' });
 
   socket.on('close', () => registry.unregister(connection));
   socket.on('pong', () => silent.delete(socket));
   socket.on('message', async (data) => {
-    if (await registry.mayServe(connection)) socket.send(JSON.stringify({ from: NAME, echo: String(data) }));
+    if (await registry.mayServe(connection)) send(socket, { from: NAME, echo: String(data) });
   });
 
   // This waits for the registration, so every push after the welcome finds the user.
-  if (await registry.mayServe(connection)) socket.send(JSON.stringify({ from: NAME, welcome: user }));
+  if (await registry.mayServe(connection)) send(socket, { from: NAME, welcome: user });
 });
 
 // A client that did not answer the last ping is gone.
@@ -98,6 +99,20 @@ setInterval(() => {
     socket.ping();
   }
 }, Number(PING_MS)).unref();
+
+/**
+ * Writes a frame, and drops a client that does not take it in time.
+ * @param {import('ws').WebSocket} socket
+ * @param {object} frame
+ * @returns {Promise<boolean>}
+ */
+async function send(socket, frame) {
+  const text = JSON.stringify(frame);
+  const deadline = setTimeout(() => socket.terminate(), Number(WRITE_MS));
+  const error = await new Promise((resolve) => socket.send(text, resolve));
+  clearTimeout(deadline);
+  return !error;
+}
 
 /** Closes all sockets, a few at a time. Their clients connect to other servers. */
 async function sendAway() {

@@ -15,6 +15,7 @@ HOST = os.environ.get("HOST", "127.0.0.1")
 PORT = int(os.environ.get("PORT", "8000"))
 LEASE_MS = int(os.environ.get("LEASE_MS", "3000"))
 PING_MS = int(os.environ.get("PING_MS", "30000"))
+WRITE_MS = int(os.environ.get("WRITE_MS", "10000"))
 APIS = os.environ.get("SWITCHBOARD_API", "http://127.0.0.1:8101")
 KEY = os.environ.get("SWITCHBOARD_KEY")
 
@@ -34,15 +35,25 @@ DELIVER_PATH = f"/{uuid.uuid4()}"
 class Client:
     """Socket of one user, with the methods that the registry calls."""
 
-    def __init__(self, websocket: web.WebSocketResponse) -> None:
+    def __init__(self, websocket: web.WebSocketResponse, transport: asyncio.Transport | None) -> None:
         self.websocket = websocket
+        self.transport = transport
 
     async def push(self, message: object) -> bool:
+        deadline = asyncio.get_running_loop().call_later(WRITE_MS / 1000, self.drop)
         try:
             await self.websocket.send_json(message)
         except ConnectionError:
             return False
-        return True
+        finally:
+            deadline.cancel()
+        return self.transport is not None
+
+    def drop(self) -> None:
+        """Ends the connection of a client that has stopped reading, and with it all writes."""
+        if self.transport:
+            self.transport.abort()
+        self.transport = None
 
     async def close(self, code: int, reason: str) -> None:
         await self.websocket.close(code=code, message=reason.encode())
@@ -78,7 +89,7 @@ class Server:
         websocket = web.WebSocketResponse(heartbeat=PING_MS / 1000)
         await websocket.prepare(request)
 
-        client = Client(websocket)
+        client = Client(websocket, request.transport)
         registration = self.registry.register(user, client, policy="newest_wins")
         self.clients.add(client)
         try:

@@ -4,22 +4,32 @@ import { Registry } from 'switchboard-service';
 import { WebSocketServer } from 'ws';
 
 const { SWITCHBOARD_APIS = 'http://127.0.0.1:8101,http://127.0.0.1:8102', SWITCHBOARD_KEY } = process.env;
-const { HOST = '127.0.0.1', PORT = '8000', WORKERS = '4' } = process.env;
+const { HOST = '127.0.0.1', PORT = '8000', WORKERS = '4', PING_MS = '20000', WRITE_MS = '10000' } = process.env;
 
 if (cluster.isPrimary) {
-  for (let count = 0; count < Number(WORKERS); count++) cluster.fork();
+  const workers = Array.from({ length: Number(WORKERS) }, () => cluster.fork());
   cluster.once('listening', (_, { port }) => console.log(`Listening on ws://${HOST}:${port}`));
+  process.on('SIGTERM', () => {
+    for (const worker of workers) worker.process.kill();
+  });
 } else {
   const server = new WebSocketServer({ host: HOST, port: Number(PORT), maxPayload: 65_536 });
-  const onDrain = () => {
+  const sendAway = () => {
     for (const socket of server.clients) socket.close(1012);
   };
-  const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain });
-  process.once('SIGTERM', () => registry.close().then(() => process.exit()));
+  const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain: sendAway });
+
+  process.on('SIGTERM', async () => {
+    server.close();
+    sendAway();
+    await registry.close();
+    process.exit();
+  });
 
   server.on('connection', (socket, request) => {
     socket.on('error', () => socket.terminate());
     if (registry.draining) return socket.close(1012);
+    keepAlive(socket);
 
     // Check a token or a cookie here, and take the user from it.
     const { user = '', room = 'lobby' } = Object.fromEntries(new URLSearchParams(request.url?.split('?')[1]));
@@ -35,7 +45,10 @@ if (cluster.isPrimary) {
  */
 async function serve(registry, socket, user, room) {
   const send = (/** @type {object} */ frame) => {
-    socket.send(JSON.stringify(frame));
+    const text = JSON.stringify(frame);
+    // A client that stops reading would fill the memory.
+    const deadline = setTimeout(() => socket.terminate(), Number(WRITE_MS));
+    socket.send(text, () => clearTimeout(deadline));
     return socket.readyState === socket.OPEN;
   };
 
@@ -54,4 +67,20 @@ async function serve(registry, socket, user, room) {
 
   // Every push after the welcome finds this client, by its user and by its room.
   if (await registry.join(registration, room)) send({ event: 'welcome', data: { worker: process.pid } });
+}
+
+/**
+ * Pings a client, and drops it if it has not answered by the next ping.
+ * @param {import('ws').WebSocket} socket
+ */
+function keepAlive(socket) {
+  let hasAnswered = true;
+  const timer = setInterval(() => {
+    if (!hasAnswered) return socket.terminate();
+    hasAnswered = false;
+    socket.ping();
+  }, Number(PING_MS));
+
+  socket.on('pong', () => (hasAnswered = true));
+  socket.on('close', () => clearInterval(timer));
 }

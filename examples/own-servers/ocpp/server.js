@@ -3,27 +3,31 @@ import ocpp from 'ocpp-rpc';
 import { HandlerError, Registry } from 'switchboard-service';
 
 const { SWITCHBOARD_APIS = 'http://127.0.0.1:8101,http://127.0.0.1:8102', SWITCHBOARD_KEY } = process.env;
-const { HOST = '127.0.0.1', PORT = '9000' } = process.env;
+const { HOST = '127.0.0.1', PORT = '9000', PING_MS = '30000', WRITE_MS = '10000' } = process.env;
 
-/** @typedef {import('ocpp-rpc').RPCClient} Charger */
+/** @import { IncomingMessage } from 'node:http' */
+
+/** @typedef {import('ocpp-rpc').RPCClient & { handshake: { request: IncomingMessage } }} Charger */
 
 /** Connected chargers, each with the function that sends it away. @type {Set<() => void>} */
 const dismissals = new Set();
-const onDrain = () => {
+const sendAway = () => {
   for (const dismiss of dismissals) dismiss();
 };
 
-const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain });
-const server = new ocpp.RPCServer({ protocols: ['ocpp1.6'] });
+const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain: sendAway });
+const server = new ocpp.RPCServer({ protocols: ['ocpp1.6'], pingIntervalMs: Number(PING_MS) });
 
 server.auth((accept, reject, { identity }) => {
   // Check the password of the handshake here.
   if (identity === '' || Buffer.byteLength(identity) > 48) reject(404, 'Unknown charger');
-  else if (registry.draining) reject(503, 'Draining');
+  else if (registry.draining || !listener.listening) reject(503, 'Draining');
   else accept();
 });
 
 server.on('client', (/** @type {Charger} */ charger) => {
+  limitWrites(charger);
+
   /** @type {Promise<unknown>} */
   let turn = Promise.resolve();
   /** @type {import('switchboard-service').Client} */
@@ -76,7 +80,30 @@ function passOn(error) {
   throw new HandlerError(error.rpcErrorCode, error.message, 'details' in error ? error.details : undefined);
 }
 
-process.once('SIGTERM', () => registry.close().then(() => process.exit()));
+/**
+ * Drops a charger whose socket stays full, because its answers would fill the memory.
+ * @param {Charger} charger
+ */
+function limitWrites(charger) {
+  const { socket } = charger.handshake.request;
+  /** @type {NodeJS.Timeout | undefined} */
+  let deadline;
+
+  charger.on('message', () => {
+    if (socket.writableNeedDrain) deadline ??= setTimeout(() => socket.destroy(), Number(WRITE_MS));
+  });
+  socket.on('drain', () => {
+    clearTimeout(deadline);
+    deadline = undefined;
+  });
+}
 
 const listener = await server.listen(Number(PORT), HOST);
 console.log(`Listening on ws://${HOST}:${/** @type {import('node:net').AddressInfo} */ (listener.address()).port}`);
+
+process.once('SIGTERM', async () => {
+  listener.close();
+  sendAway();
+  await registry.close();
+  process.exit();
+});
