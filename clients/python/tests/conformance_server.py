@@ -7,6 +7,7 @@ import asyncio
 import base64
 import json
 import os
+import re
 import signal
 import socket
 from collections.abc import Coroutine
@@ -25,6 +26,7 @@ from switchboard_service import (
     Registration,
     Registry,
     SwitchboardError,
+    trace_of,
 )
 
 Json = dict[str, Any]
@@ -34,6 +36,8 @@ RESTART = 1012
 clients: set["Client"] = set()
 
 tasks: set[asyncio.Task[Any]] = set()
+
+events: list[str] = []
 
 
 def start(work: Coroutine[Any, Any, object]) -> None:
@@ -54,6 +58,8 @@ registry = Registry(
     lease=int(os.environ.get("LEASE_MS", "10000")) / 1000,
     reattach=int(os.environ["REATTACH_MS"]) / 1000 if "REATTACH_MS" in os.environ else None,
     on_message=tell_everybody,
+    on_cluster_lost=lambda _: events.append("lost"),
+    on_cluster_regained=lambda: events.append("regained"),
 )
 
 
@@ -61,6 +67,7 @@ class Client:
     def __init__(self, websocket: ServerConnection) -> None:
         self.websocket = websocket
         self.answers: dict[str, asyncio.Future[Json]] = {}
+        self.is_blocked = False
 
     async def send(self, frame: Json | bytes) -> bool:
         with suppress(ConnectionClosed):
@@ -69,9 +76,13 @@ class Client:
         return False
 
     async def write(self, kind: str, message: Message) -> bool:
-        return await self.send(message["data"] if isinstance(message["data"], bytes) else {"type": kind, **message})
+        if isinstance(message["data"], bytes):
+            return await self.send(message["data"])
+        return await self.send({"type": kind, **message, **trace_of(message)})
 
     async def push(self, message: Message) -> bool:
+        if self.is_blocked:
+            await self.websocket.wait_closed()
         return await self.write("push", message)
 
     async def close(self, code: int, reason: str) -> None:
@@ -83,7 +94,7 @@ class Client:
     async def answer_call(self, call: IncomingCall) -> object:
         self.answers[call.id] = asyncio.Future()
         try:
-            await self.send({"type": "call", "id": call.id, "event": call.event, "data": call.data})
+            await self.send({"type": "call", "id": call.id, "event": call.event, "data": call.data, **call.trace})
             answer = await self.answers[call.id]
         except asyncio.CancelledError:
             start(self.send({"type": "cancel", "id": call.id}))
@@ -100,13 +111,13 @@ class Client:
                 answer.set_result(command)
             return
         try:
-            result = await carry_out(registration, command)
+            result = await carry_out(self, registration, command)
         except (SwitchboardError, ValueError, TypeError, RuntimeError) as error:
             result = {"error": str(error)}
         await self.send({"type": "done", "re": command["id"], **result})
 
 
-async def carry_out(registration: Registration, command: Json) -> Json:
+async def carry_out(client: Client, registration: Registration, command: Json) -> Json:
     match command["do"]:
         case "join":
             return {} if await registry.join(registration, command["topic"]) else {"joined": False}
@@ -122,7 +133,18 @@ async def carry_out(registration: Registration, command: Json) -> Json:
             return fields | ({"reason": result.error.code} if isinstance(result, CallError) else {})
         case "serve":
             return {"may": await registry.may_serve(registration)}
+        case "status":
+            return {"status": status(), "events": events}
+        case "block":
+            client.is_blocked = True
+            return {}
     raise ValueError(f"unknown command {command['do']}")
+
+
+def status() -> Json:
+    snapshot = registry.status()
+    fields = vars(snapshot) | {"error": str(snapshot.error or "")}
+    return {re.sub("_(.)", lambda match: match[1].upper(), name): value for name, value in fields.items()}
 
 
 async def push(command: Json) -> str:

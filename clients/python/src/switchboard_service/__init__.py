@@ -16,13 +16,16 @@ from ._pushes import Offline, PushResult, Receipt, Refused, Sent, Unsettled
 from ._registrations import Owner, Registration
 from ._registry import Registry
 from ._service import Service
+from ._status import AdapterStatus, Status
 from ._tokens import TokenSigner, escape_pattern
+from ._traces import trace_of
 from ._users import UserId
 from ._watch import AsyncWatch, Watch
 from ._webhooks import WebhookVerifier
 
 __all__ = [
     "AcknowledgingClient",
+    "AdapterStatus",
     "AnsweringClient",
     "AsyncService",
     "AsyncWatch",
@@ -59,6 +62,7 @@ __all__ = [
     "Registry",
     "Sent",
     "Service",
+    "Status",
     "StoredMessage",
     "SubscribingClient",
     "Subscription",
@@ -72,4 +76,5 @@ __all__ = [
     "Watch",
     "WebhookVerifier",
     "escape_pattern",
+    "trace_of",
 ]

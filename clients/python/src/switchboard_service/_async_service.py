@@ -28,6 +28,7 @@ from ._options import (
     UserCallOptions,
     WatchOptions,
 )
+from ._pools import Authorities
 from ._pushes import PushResult, Refused
 from ._transport import AsyncTransport
 from ._users import AnyUser, UserId, user_name
@@ -44,15 +45,15 @@ class AsyncService:
         *,
         key: str | None = None,
         app: str | None = None,
-        ca: str | None = None,
+        ca: Authorities = None,
         deadline: float | None = None,
         attempt: float = ATTEMPT,
         encoder: Encoder | None = None,
     ) -> None:
-        """`apis` are URLs of some processes, and `ca` certificate authorities in PEM. `deadline`
-        limits all attempts of a call, and `attempt` each of them, in seconds. The default
-        deadline is 10 s, and 20 s for a push. `encoder` replaces values in `data` that JSON
-        lacks."""
+        """`apis` are URLs of some processes, and `ca` certificate authorities in PEM, or an
+        `ssl.SSLContext`. `deadline` limits all attempts of a call, and `attempt` each of them, in
+        seconds. The default deadline is 10 s, and 20 s for a push. `encoder` replaces values in
+        `data` that JSON lacks."""
         self._transport = AsyncTransport(Cluster(apis, key, app, deadline, attempt, encoder), ca)
         self._encoder = encoder
 

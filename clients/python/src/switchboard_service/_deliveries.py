@@ -12,6 +12,7 @@ from ._legacy import with_kind
 from ._reading import UNREADABLE
 from ._registrations import Registration
 from ._session import Session
+from ._traces import Trace
 from ._writes import Writes
 
 Answer = Coroutine[Any, Any, Json]
@@ -28,11 +29,11 @@ class Deliveries:
         self.on_envelope: Callable[[Json], Answer | Json] | None = None
         """Receiver of all pushes to the session of a relay."""
 
-    def start_request(self, body: Json) -> Answer:
+    def start_request(self, body: Json, trace: Trace) -> Answer:
         """Starts the deliveries of a request to a `deliver_url`."""
         if "batch" in body:
-            return _gathered([asyncio.create_task(self.start_request(one)) for one in body["batch"]])
-        return self.start(with_kind(body))
+            return _gathered([asyncio.create_task(self.start_request(one, trace)) for one in body["batch"]])
+        return self.start(with_kind(body) | {"trace": trace})
 
     def start(self, body: Json) -> Answer:
         """Starts a delivery. Deliveries reach a socket in the order of these calls, provided that

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ._encoding import Json, encode
 from ._reading import read_json
+from ._traces import read_trace
 
 ENVELOPE_BYTES = 64
 """Upper bound of the size of a frame without its body and payload."""
@@ -40,12 +41,15 @@ def result(seq: int, body: Json, bytes_max: int) -> bytes:
 
 
 def parse(message: bytes, is_binary: bool) -> Json:
-    """Frame of a message, with a binary payload as bytes in `data`."""
+    """Frame of a message, with a binary payload as bytes in `data`, and a `trace` beside it."""
     end = 4 + int.from_bytes(message[:4]) if is_binary else len(message)
     text = message[4:end] if is_binary else message
     frame: Json = read_json(text)
 
     if frame.get("type") == "deliver":
+        if "traceparent" in frame:
+            frame["body"]["trace"] = read_trace(frame.items())
+
         encoded = frame["body"].pop("data_b64", None)
         if is_binary:
             frame["body"]["data"] = message[end:]

@@ -2,13 +2,14 @@
 
 import asyncio
 import contextlib
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from ._clients import Client
 from ._encoding import Encoder, Json, plain_payload, present
 from ._errors import HandlerError
 from ._reporting import log
+from ._traces import Trace
 
 PER_SOCKET_MAX = 512
 """Maximum open calls of one socket, as in the gateways of Switchboard."""
@@ -25,6 +26,8 @@ class IncomingCall:
     """Time for the answer, in seconds."""
     granted: int
     """Revision at which the connection was granted."""
+    trace: Trace = field(default_factory=dict, compare=False)
+    """W3C trace context: `traceparent`, and maybe `tracestate`. Empty if the caller has none."""
 
 
 class AnsweringClient(Client, Protocol):
@@ -66,7 +69,12 @@ class OpenCalls:
             return {"status": "busy"}
 
         call = IncomingCall(
-            fields["id"], fields["event"], fields["data"], fields["timeout_ms"] / 1000, fields["granted"]
+            fields["id"],
+            fields["event"],
+            fields["data"],
+            fields["timeout_ms"] / 1000,
+            fields["granted"],
+            fields.get("trace", {}),
         )
         entry = _OpenCall(call.timeout)
         of_socket = self._by_serial.setdefault(serial, set())

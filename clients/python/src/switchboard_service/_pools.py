@@ -26,6 +26,9 @@ LATE_IMPORTS = ("encodings.idna", "httpcore")
 LATE_ASYNC_IMPORTS = ("anyio._backends._asyncio", "anyio.streams.tls", "concurrent.futures.thread")
 """Modules that the first request would import."""
 
+Authorities = str | ssl.SSLContext | None
+"""Certificate authorities in PEM, a whole context, or `None` for those of the system."""
+
 T = TypeVar("T")
 
 _forks = 0
@@ -58,13 +61,13 @@ def abandon(inherited: object) -> None:
 class _PerProcess(Generic[T]):
     """Value that each process makes for itself. A pickled copy has only the settings."""
 
-    def __init__(self, ca: str | None) -> None:
+    def __init__(self, ca: Authorities) -> None:
         self._ca = ca
         self._values: dict[Process, T] = {}
         # This finds an invalid `ca` at once.
         self._own()
 
-    def __reduce__(self) -> tuple[type[Self], tuple[str | None]]:
+    def __reduce__(self) -> tuple[type[Self], tuple[Authorities]]:
         return type(self), (self._ca,)
 
     def __del__(self) -> None:
@@ -77,8 +80,13 @@ class _PerProcess(Generic[T]):
         process = this_process()
         if process not in self._values:
             self._abandon_inherited()
-            self._values.setdefault(process, self._make(ssl.create_default_context(cadata=self._ca)))
+            self._values.setdefault(process, self._make(self._context()))
         return self._values[process]
+
+    def _context(self) -> ssl.SSLContext:
+        if isinstance(self._ca, ssl.SSLContext):
+            return self._ca
+        return ssl.create_default_context(cadata=self._ca)
 
     def _abandon_inherited(self) -> None:
         for process in self._values.copy().keys() - {this_process()}:

@@ -14,14 +14,16 @@ from ._encoding import Encoder, Json, listed, milliseconds, present
 from ._errors import SwitchboardError
 from ._failover import ATTEMPT, Call, Cluster
 from ._options import ConnectionCallOptions, PushOptions, RegistryPushOptions, UserCallOptions, check
-from ._pools import Process, abandon, this_process
+from ._pools import Authorities, Process, abandon, this_process
 from ._pushes import PushResult
 from ._reading import read_json
 from ._registrations import Registration, checked
 from ._runtime import Runtime, Settings
 from ._session import Session
+from ._status import ClusterHandlers, Status
 from ._stream_link import StreamLink
 from ._topics import APP_TOPIC_BYTES_MAX, TOPIC_BYTES_MAX, check_topic
+from ._traces import read_trace
 from ._transport import AsyncTransport
 from ._users import UserId, user_name
 from ._waiting import in_time, running_loop
@@ -53,12 +55,14 @@ class Registry:
         deliver_url: str | None = None,
         key: str | None = None,
         app: str | None = None,
-        ca: str | None = None,
+        ca: Authorities = None,
         lease: float | None = None,
         reattach: float | None = None,
         url: str | None = None,
         calls_max: int = CALLS_MAX,
         on_message: MessageHandler | None = None,
+        on_cluster_lost: Callable[[SwitchboardError], object] | None = None,
+        on_cluster_regained: Callable[[], object] | None = None,
         deliver_secret: str | None = None,
         deliver_batches: bool = False,
         encoder: Encoder | None = None,
@@ -72,6 +76,9 @@ class Registry:
         open calls to all sockets. `on_message`, a function or a coroutine function, gets the pushes
         to the session. `encoder` replaces values that JSON lacks: in the data of pushes and calls,
         in replies, and in `meta`.
+
+        `on_cluster_lost` and `on_cluster_regained`, functions or coroutine functions, are called by
+        turns when the `state` of `status` changes between `connected` and `disconnected`.
 
         With a `deliver_url` the registry opens no stream, and the server passes POST requests at
         that URL to `deliver`. The cluster signs them with `deliver_secret`, and with
@@ -102,7 +109,8 @@ class Registry:
             "deliver_batches": deliver_batches or None,
             "reattach_ms": milliseconds(reattach),
         }
-        self._settings = Settings(link, present(opening), calls_max, on_message)
+        handlers = ClusterHandlers(on_cluster_lost, on_cluster_regained)
+        self._settings = Settings(link, present(opening), calls_max, on_message, handlers)
         self._encoder = encoder
         self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)
         # A key can belong to an app. The cluster then has the last word.
@@ -128,6 +136,14 @@ class Registry:
         """Set while an operator drains this server, which then should send all clients away."""
         self._started()
         return self._draining
+
+    def status(self) -> Status:
+        """Snapshot for a health check, from any thread. It does not start the registry."""
+        runtime = self._runtime
+        is_closed = self._closed_in == this_process()
+        if runtime is None or runtime.process != this_process():
+            return Status("closed" if is_closed else "connecting")
+        return runtime.status()
 
     def start(self) -> None:
         """Starts the registry in the running event loop. Any other first use does so, too."""
@@ -264,7 +280,7 @@ class Registry:
         # A closed registry still answers that its connections are gone.
         if not (runtime and runtime.session.is_closing):
             runtime = self._start()
-        return await runtime.deliveries.start_request(request)
+        return await runtime.deliveries.start_request(request, read_trace(headers.items()) if headers else {})
 
     async def close(self) -> None:
         """Stops serving everybody, and takes this process out of the directory. After a fork, the

@@ -7,7 +7,7 @@ import socket
 import time
 import uuid
 from collections.abc import Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from ._deliveries import Deliveries, MessageHandler
@@ -16,6 +16,7 @@ from ._http_link import HttpLink
 from ._pools import this_process
 from ._reporting import log
 from ._session import Session
+from ._status import ClusterHandlers, Status
 from ._stream_link import StreamLink
 from ._transport import AsyncTransport
 from ._waiting import running_loop
@@ -36,12 +37,13 @@ class Settings:
     """Fields of the request that opens a session, without the nonce."""
     calls_max: int
     on_message: MessageHandler | None
+    handlers: ClusterHandlers
 
 
 class Runtime:
     def __init__(self, settings: Settings, draining: asyncio.Event) -> None:
         self.process = this_process()
-        self.session = Session(draining, settings.calls_max, settings.transport.cluster.encoder)
+        self.session = Session(draining, settings.calls_max, settings.transport.cluster.encoder, settings.handlers)
         self.deliveries = Deliveries(self.session, settings.on_message)
 
         identity = {"gateway": _default_name(), "nonce": uuid.uuid4().hex, **settings.opening}
@@ -68,6 +70,20 @@ class Runtime:
         loop = self.session.loop
         return not loop.is_running() and not self.session.sockets and running_loop() is not None
 
+    def status(self) -> Status:
+        status = self.session.status()
+        link = self.link
+        if not isinstance(link, StreamLink):
+            return status
+
+        return replace(
+            status,
+            carrier=link.carrier,
+            queued_pushes=link.pushes.count,
+            queued_push_bytes=link.pushes.size,
+            reconnects=link.reconnects,
+        )
+
     async def in_loop(self, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine in the loop of the session, from any loop."""
         if asyncio.get_running_loop() is self.session.loop:
@@ -80,6 +96,7 @@ class Runtime:
 
     def drop(self) -> None:
         """Gives up the session while its loop does not run."""
+        self.session.health.close()
         if isinstance(self.link, StreamLink):
             self.link.drop()
         if not self.session.loop.is_closed():
@@ -95,6 +112,7 @@ class Runtime:
             self.session.close()
         finally:
             watch.cancel()
+            self.session.health.close()
             self.session.fence()
 
     async def _report_blocks(self) -> None:

@@ -18,6 +18,7 @@ from ._errors import SwitchboardError, error_of
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
 from ._reporting import ErrorReporter, log
+from ._status import ClusterHandlers, Health, Status
 from ._takeovers import SocketsByUser, is_late, is_takeover
 from ._topics import Room, Topics
 from ._waiting import GRACE, pause, running_loop
@@ -55,7 +56,9 @@ class _Takeover(NamedTuple):
 class Session:
     """State in the event loop of a registry. Other threads may `register` and `unregister`."""
 
-    def __init__(self, draining: asyncio.Event, calls_max: int, encoder: Encoder | None) -> None:
+    def __init__(
+        self, draining: asyncio.Event, calls_max: int, encoder: Encoder | None, handlers: ClusterHandlers
+    ) -> None:
         self.loop = asyncio.get_running_loop()
         self.id: str | None = None
         self.revision = 0
@@ -66,6 +69,9 @@ class Session:
         self.calls = OpenCalls(calls_max, encoder)
         self.background = Background()
         self.reporter = ErrorReporter()
+        self.health = Health(handlers, self.background)
+        self.queued_writes = 0
+        self.dropped_writes = 0
 
         self._draining = draining
         self._serve_until = 0.0
@@ -93,6 +99,23 @@ class Session:
         """Sockets that get `missed` as soon as pushes find them."""
         self._changed = asyncio.Event()
         self._progress = asyncio.Event()
+
+    def status(self) -> Status:
+        """Snapshot without the numbers of the link, from any thread."""
+        state = "closed" if self.loop.is_closed() else self.health.state
+        if state == "closed":
+            return Status(state, dropped_writes=self.dropped_writes)
+
+        return Status(
+            state,
+            healthy=state == "connected" and time.monotonic() < self._serve_until,
+            session=self.id,
+            error=None if state == "connected" else self.health.error,
+            registrations=sum(not one._is_guest for one in self.sockets.copy().values()),
+            pending_changes=len(self._unsent) + len(self.topics.unsent) + len(self._batch),
+            queued_writes=self.queued_writes,
+            dropped_writes=self.dropped_writes,
+        )
 
     # Sockets and topics
 
@@ -152,6 +175,7 @@ class Session:
     def close(self) -> None:
         """Stops serving everybody."""
         self.is_closing = True
+        self.health.close()
         with self._lock:
             self.sockets.clear()
 
@@ -279,6 +303,8 @@ class Session:
             self._draining.set()
         else:
             self._draining.clear()
+
+        self.health.renew(self._serve_until)
         self._resume_waiters()
 
         if "error" in answer:

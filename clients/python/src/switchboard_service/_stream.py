@@ -42,6 +42,8 @@ class Stream:
     def __init__(self, endpoint: Endpoint, listener: Listener) -> None:
         self.endpoint = endpoint
         self.limits = Limits(0, 0, 0, 0)
+        self.carrier: str | None = None
+        """Name of the gateway."""
         self.version = 1
         """Version of the protocol that the carrier speaks."""
         self.end: SwitchboardError | None = None
@@ -113,6 +115,7 @@ class Stream:
         match frame.get("type"):
             case "hello" if not self._opened.done():
                 self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
+                self.carrier = frame.get("gateway")
                 self.version = int(frame.get("version", 1))
                 self._opened.set_result(None)
                 self._watch_silence()

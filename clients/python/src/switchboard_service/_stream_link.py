@@ -64,6 +64,7 @@ HINTS = {
 class StreamLink:
     def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
         self.pushes = StreamPushes(session.reporter, session.encoder)
+        self.reconnects = 0
         self._session = session
         self._deliveries = deliveries
         self._transport = transport
@@ -82,6 +83,11 @@ class StreamLink:
         """Ends the pause between two rounds of attempts."""
         self._attached: asyncio.Future[None] = asyncio.Future()
         """Next attachment."""
+
+    @property
+    def carrier(self) -> str | None:
+        stream = self._current
+        return stream.carrier if stream and not stream.end else None
 
     async def run(self) -> None:
         """Holds the session until it is closing, and then ends it."""
@@ -177,6 +183,7 @@ class StreamLink:
         return "error" not in response
 
     def _sync_failed(self, stream: Stream, error: SwitchboardError) -> None:
+        self._session.health.error = error
         if error.status == GONE:
             self._session.fence()
 
@@ -234,6 +241,13 @@ class StreamLink:
         text = f"no gateway takes the session stream{f' ({hint})' if hint else ''}: {reasons}"
         self._session.reporter.report(cause_of(telling) if telling else "unavailable", text)
 
+        error = (
+            SwitchboardError(telling.code, text, telling.status) if telling else SwitchboardError("unavailable", text)
+        )
+        self._session.health.error = error
+        if self._current and self._current.end:
+            self._session.health.lose(error)
+
     def _attempt_timeout(self, seconds: float, rounds: int) -> float:
         """Time that doubles with each round. Otherwise a slow cluster would finish no attempt."""
         lease: float = self._identity["lease_ms"] / 1000
@@ -289,6 +303,8 @@ class StreamLink:
         self._current = stream
         if not stream.must_move:
             self._needs_carrier.clear()
+        if former:
+            self.reconnects += 1
         if former and former.is_silent:
             former.close("the carrier is silent")
 

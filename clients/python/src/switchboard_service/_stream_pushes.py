@@ -71,6 +71,14 @@ class StreamPushes:
         """Stream of all open pushes. A later stream gets none before these have their responses."""
         self._queue = SendQueue[StreamPush]()
 
+    @property
+    def count(self) -> int:
+        return len(self._queue)
+
+    @property
+    def size(self) -> int:
+        return self._queue.size
+
     async def push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
         push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
         deadline = options.get("deadline")

@@ -13,7 +13,7 @@ from ._calls import CallResult, ClientCall
 from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster, Endpoint
 from ._gathering import Batch, BatchSender, Gatherer
-from ._pools import AsyncPools, Pools
+from ._pools import AsyncPools, Authorities, Pools
 from ._reading import read_json
 
 PHASES = 4
@@ -25,7 +25,7 @@ T = TypeVar("T")
 class Transport:
     """Blocking connections to one cluster."""
 
-    def __init__(self, cluster: Cluster, ca: str | None) -> None:
+    def __init__(self, cluster: Cluster, ca: Authorities) -> None:
         self.cluster = cluster
         self.pools = Pools(ca)
 
@@ -109,7 +109,7 @@ class Transport:
 class AsyncTransport:
     """Connections to one cluster, for asyncio."""
 
-    def __init__(self, cluster: Cluster, ca: str | None) -> None:
+    def __init__(self, cluster: Cluster, ca: Authorities) -> None:
         self.cluster = cluster
         self.pools = AsyncPools(ca)
 

@@ -6,10 +6,11 @@ from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, cast
 
-from ._clients import Message
+from ._clients import AcknowledgingClient, Message
 from ._encoding import Json, plain_payload
 from ._registrations import Registration
 from ._session import Session
+from ._traces import with_trace
 
 REMEMBERED_MAX = 65_536
 """Number of remembered writes, as in the gateways of Switchboard."""
@@ -58,6 +59,7 @@ class Writes:
         """Starts the writes at once, which keeps pushes in order."""
         message, fingerprint = _content(push)
         within = push.get("timeout_ms", TIMEOUT_MS) / 1000
+        trace = push.get("trace")
 
         def start(registration: Registration | None, topic: str | None) -> Write:
             if registration is None:
@@ -68,6 +70,9 @@ class Writes:
                 return {"status": "refused"}
 
             own: Message = message if topic is None else {**message, "topic": topic}
+            if trace:
+                own = with_trace(own, trace)
+
             key = push["id"], registration.serial
             return self._once(key, fingerprint, lambda: self._write(registration, own, push, within))
 
@@ -79,6 +84,9 @@ class Writes:
     def to_process(self, push: Json, handle: Callable[[Message], Coroutine[Any, Any, Json]]) -> bool:
         """Starts the handler of a message to the process. False: the ID is that of other data."""
         message, fingerprint = _content(push)
+        if trace := push.get("trace"):
+            message = with_trace(message, trace)
+
         write = self._once((push["id"], PROCESS), fingerprint, lambda: handle(message))
         return isinstance(write, asyncio.Task)
 
@@ -92,11 +100,13 @@ class Writes:
         if not self._session.is_open(registration):
             return {"status": "gone"}
         if registration._overdue_writes >= OVERDUE_MAX:
-            self._session.evict(registration, TOO_SLOW, "the client reads too slowly")
+            self._session.dropped_writes += 1
+            self._session.evict(registration, TOO_SLOW, "slow_consumer")
             return {"status": "slow"}
         return None if self._session.serves(registration) else self._fenced(registration)
 
     def _fenced(self, registration: Registration) -> Json:
+        self._session.dropped_writes += 1
         self._session.skip(registration)
         return {"status": "fenced"}
 
@@ -118,9 +128,15 @@ class Writes:
             return self._fenced(registration)
 
         client = registration._client
-        if not (push.get("ack") == "client" and hasattr(client, "ask")):
+        self._session.queued_writes += 1
+        try:
+            if push.get("ack") == "client" and hasattr(client, "ask"):
+                return await self._ask(cast(AcknowledgingClient, client), message, within)
             return {"status": "written" if await client.push(message) else "gone"}
+        finally:
+            self._session.queued_writes -= 1
 
+    async def _ask(self, client: AcknowledgingClient, message: Message, within: float) -> Json:
         try:
             async with asyncio.timeout(within):
                 reply = await client.ask(message)

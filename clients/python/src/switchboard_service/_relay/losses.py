@@ -13,6 +13,7 @@ INTERVAL = 1.0
 
 class LossReporter:
     def __init__(self, on_error: Callable[[SwitchboardError], object] | None) -> None:
+        self.total = 0
         self._on_error = on_error
         self._count = 0
         self._cause: SwitchboardError | None = None
@@ -21,6 +22,7 @@ class LossReporter:
         self._handlers: set[asyncio.Future[object]] = set()
 
     def add(self, cause: SwitchboardError, messages: int) -> None:
+        self.total += messages
         self._count += messages
         self._cause = self._cause or cause
         if not self._timer:

@@ -96,7 +96,7 @@ _JOINING: Json = {"timeout_ms": JOIN_TIMEOUT_MS}
 
 
 class Outbox:
-    """Any thread may call `send`, `request`, `probe`, `congestion`, `lose` and `soon`."""
+    """Any thread may use the public methods and properties."""
 
     def __init__(self, settings: RelaySettings) -> None:
         self.settings = settings
@@ -119,6 +119,22 @@ class Outbox:
         """Whether senders have waited in vain since the latest response. The age of that response
         would not tell, because a busy sender keeps the loop from reading."""
         self._settled = asyncio.Event()
+
+    @property
+    def queued_messages(self) -> int:
+        with self._lock:
+            batches = [batch for batch in self._queue.all() if batch.options is not _NOTIFYING]
+            # The parts of a large message share one pending receipt.
+            with_receipt = {pending for batch in batches for pending in batch.pending_receipts}
+            return len(with_receipt) + sum(len(batch.records) - len(batch.pending_receipts) for batch in batches)
+
+    @property
+    def queued_bytes(self) -> int:
+        return self._queue.size
+
+    @property
+    def lost_messages(self) -> int:
+        return self._losses.total
 
     def send(self, message: bytes, topics: Iterable[str], *, falls_back: bool = True) -> None:
         """Queues a message for the other processes that have any of the topics. Without

@@ -77,6 +77,8 @@ class Relay(Outbox):
             lease=settings.lease,
             reattach=settings.reattach,
             gateway=settings.gateway,
+            on_cluster_lost=settings.on_cluster_lost,
+            on_cluster_regained=settings.on_cluster_regained,
         )
 
         self._runtime = self.registry._start()

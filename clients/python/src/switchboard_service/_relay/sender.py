@@ -19,7 +19,10 @@ REQUEST_TOPICS_MAX = 30_000
 class Sender(Outbox):
     def __init__(self, settings: RelaySettings) -> None:
         super().__init__(settings)
-        self._transport = AsyncTransport(settings.cluster(DEADLINE), settings.ca)
+        self.error: SwitchboardError | None = None
+        """Failure of the latest request."""
+        self._deadline = settings.deadline or DEADLINE
+        self._transport = AsyncTransport(settings.cluster(self._deadline), settings.ca)
         self._task: asyncio.Task[None] | None = None
 
     async def close(self) -> None:
@@ -66,9 +69,11 @@ class Sender(Outbox):
 
         try:
             results = await self._transport.run(call)
+            self.error = None
             return [error_of(one, changes=True) if "error" in one else one for one in results]
         except SwitchboardError as error:
-            self._drop_waiting(time.monotonic() - DEADLINE, error)
+            self.error = error
+            self._drop_waiting(time.monotonic() - self._deadline, error)
             return [error] * len(batches)
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from .._errors import SwitchboardError
 from .._failover import ATTEMPT, Cluster
+from .._pools import Authorities
 from .._topics import NO_TEXT, TOPIC_BYTES_MAX
 
 
@@ -17,15 +18,22 @@ class RelaySettings:
     apis: str | Iterable[str] = field(repr=False)
     key: str | None = field(default=None, repr=False)
     app: str | None = None
-    ca: str | None = field(default=None, repr=False)
+    ca: Authorities = field(default=None, repr=False)
     lease: float | None = None
     reattach: float | None = None
     gateway: str | None = None
     on_error: Callable[[SwitchboardError], object] | None = None
+    on_cluster_lost: Callable[[SwitchboardError], object] | None = None
+    on_cluster_regained: Callable[[], object] | None = None
+    deadline: float | None = None
+    """Time for all attempts of a request of a process without a session."""
 
     def __post_init__(self) -> None:
         if not isinstance(self.apis, str):
             object.__setattr__(self, "apis", tuple(self.apis))
+        if self.deadline is not None and not self.deadline > 0:
+            raise ValueError("deadline: not a positive number of seconds")
+
         # This finds an invalid address at once.
         self.cluster()
 
