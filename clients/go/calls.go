@@ -45,6 +45,8 @@ type Call struct {
 	Wait time.Duration
 	// Timeout is the maximum wait for the answer after that: 30 s by default, up to 5 minutes.
 	Timeout time.Duration
+	// Trace is the context of the caller.
+	Trace Trace
 }
 
 // CallResult is the result of a call. It has an Outcome even beside an error.
@@ -101,11 +103,11 @@ func (s *Service) Call(ctx context.Context, to Receiver, call Call) (CallResult,
 	}
 
 	waitEnd := time.Now().Add(call.Wait)
-	send := func(one *endpoint) ([]byte, *Error) {
+	send := func(way *route) ([]byte, *Error) {
 		rest := longer(time.Until(waitEnd), 0)
 		body.WaitMs = millis(rest)
-		r := request{path: to.path() + "/call", body: mustMarshal(body), changes: true}
-		return one.send(ctx, r, s.cluster.attempt+rest+fromMillis(body.TimeoutMs)+callGrace)
+		r := request{path: to.path() + "/call", body: mustMarshal(body), trace: call.Trace, changes: true}
+		return way.send(ctx, r, s.cluster.attempt+rest+fromMillis(body.TimeoutMs)+callGrace)
 	}
 
 	return s.cluster.sendAtMostOnce(ctx, send, waitEnd.Add(s.cluster.deadline))
@@ -134,21 +136,22 @@ func (c Call) body(to Receiver) (callBody, *Error) {
 
 // sendAtMostOnce starts no attempt after the deadline.
 func (c *cluster) sendAtMostOnce(
-	ctx context.Context, send func(*endpoint) ([]byte, *Error), deadline time.Time,
+	ctx context.Context, send func(*route) ([]byte, *Error), deadline time.Time,
 ) (CallResult, error) {
 	var refused failures
-	for round := 0; ; round++ {
+	for rounds := 0; ; rounds++ {
 		maySucceedLater := false
 		isUnreachable := false
-		for _, one := range c.from(c.preferred.Load()) {
-			answer, failure := send(one)
+		for routes := c.roundFrom(c.preferred.Load()); routes.hasNext(); {
+			way := routes.next()
+			answer, failure := send(way)
 			if failure == nil {
 				return answeredCall(answer)
 			}
 
 			result, retry := failedCall(failure)
-			if ctx.Err() == nil && (retry != noRetry || result.Reason == "no_response") {
-				c.avoid(one)
+			if ctx.Err() != context.Canceled && (retry != noRetry || result.Reason == "no_response") {
+				c.avoid(way)
 			}
 			if retry == noRetry {
 				if result.Outcome == OutcomeUnknown {
@@ -157,17 +160,20 @@ func (c *cluster) sendAtMostOnce(
 				return result, failure
 			}
 
-			refused.add(one, failure)
+			refused.add(way, failure)
 			if ctx.Err() != nil || time.Until(deadline) <= 0 {
 				return refusedCall(&refused, ctx.Err())
 			}
 
-			maySucceedLater = maySucceedLater || retry == tryLater
+			routes.addRest(way)
+			// A name can have addresses at which no process ever listens, as localhost has.
+			isSpare := len(way.excluded) > 0 && failure.Status == 0
+			maySucceedLater = maySucceedLater || (retry == tryLater && !isSpare)
 			isUnreachable = isUnreachable || result.Reason == "unreachable"
 		}
 
 		// The wait for an unreachable gateway is that of Call.Wait, which is over.
-		duration := refused.pause(round)
+		duration := refused.pause(rounds)
 		if isUnreachable || !maySucceedLater || duration >= time.Until(deadline) || !pause(ctx, duration) {
 			return refusedCall(&refused, ctx.Err())
 		}

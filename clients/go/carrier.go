@@ -30,6 +30,7 @@ type carrierState struct {
 	// next is the first address of the next round.
 	next       *endpoint
 	attachment uint64
+	reconnects uint64
 	isWanted   bool
 	// isSearching says whether the goroutine of the search runs.
 	isSearching bool
@@ -83,8 +84,9 @@ func (r *Registry) streamClosed(s *stream, code int, cause error) {
 	delete(c.streams, s)
 	if s == c.current && r.ctx.Err() == nil {
 		if code == closeKeyRevoked {
-			r.session.serveUntil = time.Time{}
-			r.logOnce("revoked", "%s has ended the session for its key or its app: %v", s.name(), cause)
+			failure := errorf("unauthorized", "%s has ended the session for its key or its app: %v", s.name(), cause)
+			r.revokeLease(failure)
+			r.logOnce(Logger.Error, "revoked", "%s", failure.Message)
 		}
 
 		// The carrier may end the session unless another attach follows soon.
@@ -123,9 +125,8 @@ func (r *Registry) search() {
 	defer r.mu.Unlock()
 
 	c := &r.carrier
-	isWanted := func() bool { return c.isWanted && r.ctx.Err() == nil }
 	isKeyRefused := false
-	for isWanted() {
+	for r.wantsCarrier() {
 		if c.rounds > 0 && isKeyRefused {
 			r.pauseSearch(refusedKeyPause)
 		} else if c.rounds > eagerRounds && r.session.mayLive() {
@@ -135,25 +136,37 @@ func (r *Registry) search() {
 		}
 
 		c.rounds++
-		var failed failures
-		for _, one := range r.service.cluster.from(c.next) {
-			if !isWanted() {
-				break
-			}
-			failure := r.attach(one)
-			if failure == nil {
-				break
-			}
-			failed.add(one, failure)
-		}
-
+		failed := r.attachAnywhere()
 		isKeyRefused = false
-		if isWanted() && len(failed.endpoints) == len(r.service.cluster.endpoints) {
-			isKeyRefused = r.reportRound(&failed)
+		if failed != nil && r.wantsCarrier() {
+			isKeyRefused = r.reportRound(failed)
 		}
 	}
 
 	c.isSearching = false
+}
+
+func (r *Registry) wantsCarrier() bool { return r.carrier.isWanted && r.ctx.Err() == nil }
+
+// attachAnywhere makes one round, and returns its failures unless an attempt succeeds.
+func (r *Registry) attachAnywhere() *failures {
+	if current := r.carrier.current; current != nil {
+		current.route.demote()
+	}
+
+	failed := &failures{}
+	for routes := r.service.cluster.roundFrom(r.carrier.next); routes.hasNext() && r.wantsCarrier(); {
+		way := routes.next()
+		failure := r.attach(way)
+		if failure == nil {
+			return nil
+		}
+
+		failed.add(way, failure)
+		way.demote()
+		routes.addRest(way)
+	}
+	return failed
 }
 
 // pauseSearch releases the lock for a pause.
@@ -175,20 +188,31 @@ func (r *Registry) pauseSearch(duration time.Duration) {
 func (r *Registry) reportRound(failed *failures) (isKeyRefused bool) {
 	kind := failureUnavailable
 	problem := "no gateway of the cluster takes the session"
+	code := CodeUnavailable
 	keyRefusals := 0
 	for _, one := range failed.endpoints {
 		switch status := failed.latest[one].Status; {
 		case status == 401 || status == 403:
 			kind = "key"
 			problem = "the cluster refuses the key"
+			code = failed.latest[one].Code
 			keyRefusals++
 		case keyRefusals == 0 && (status == 400 || status == 404 || status == 409):
 			kind = fmt.Sprint("refusal ", status)
 			problem = "the cluster refuses the session"
+			code = failed.latest[one].Code
 		}
 	}
 
-	r.logOnce(kind, "%s; trying again: %s", problem, failed.messages())
+	if !r.carrier.current.holdsSession() || !r.hasLease() {
+		r.loseCluster(errorf(code, "%s: %s", problem, failed.messages()))
+	}
+
+	level := Logger.Error
+	if kind == failureUnavailable {
+		level = Logger.Warn
+	}
+	r.logOnce(level, kind, "%s; trying again: %s", problem, failed.messages())
 	return keyRefusals == len(failed.endpoints)
 }
 
@@ -207,20 +231,20 @@ func (r *Registry) attemptTimeout(first time.Duration) time.Duration {
 }
 
 // attach makes one attempt at one address. It releases the lock while it waits.
-func (r *Registry) attach(one *endpoint) *Error {
+func (r *Registry) attach(way *route) *Error {
 	c := &r.carrier
 	dialWithin := r.attemptTimeout(dialTime)
 	attachWithin := r.attemptTimeout(attachTime)
 
 	r.mu.Unlock()
-	s, failure := r.dial(one, dialWithin)
+	s, failure := r.dial(way, dialWithin)
 	r.mu.Lock()
 	if failure != nil {
 		return failure
 	}
 
 	s.start()
-	if !c.isWanted || r.ctx.Err() != nil {
+	if !r.wantsCarrier() {
 		s.close(0, ErrClosed)
 		return nil
 	}
@@ -233,7 +257,8 @@ func (r *Registry) attach(one *endpoint) *Error {
 	}
 	if s.hello.Version >= 2 {
 		body.Kinds = true
-		body.Socket = s.socket.LocalAddr().String()
+		// A connection of Settings.DialContext may have no address.
+		body.Socket = fmt.Sprint(s.socket.LocalAddr())
 		body.ReattachMs = millis(r.settings.Reattach)
 	}
 
@@ -263,8 +288,11 @@ func (r *Registry) adopt(s *stream, sent time.Time, answer syncResponse) {
 	c := &r.carrier
 	former := c.current
 	c.current = s
-	c.next = r.service.cluster.next(s.endpoint)
+	c.next = r.service.cluster.next(s.route.endpoint)
 	c.isWanted = s.mustMove
+	if former != nil {
+		c.reconnects++
+	}
 
 	isSameSession := answer.Session == r.session.id
 	r.attached(sent, answer)

@@ -67,10 +67,4 @@ type Publisher struct {
 	Connection string `json:"connection"`
 }
 
-// Trace is the W3C trace context of a push or a call. It is empty if the sender has none.
-type Trace struct {
-	Parent string `json:"traceparent"`
-	State  string `json:"tracestate"`
-}
-
 func (m *Message) size() int { return len(m.Data) + len(m.Binary) }

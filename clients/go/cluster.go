@@ -7,8 +7,8 @@ import (
 	"crypto/tls"
 	"hash/maphash"
 	"net"
-	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -40,6 +40,12 @@ type Settings struct {
 	App string
 	// TLS configures connections to https URLs, for example with other certificate authorities.
 	TLS *tls.Config
+	// DialContext opens all connections to the cluster, below TLS, as in an http.Transport. It gets
+	// the host of the URL, or with a Resolver each address of that host.
+	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
+	// Resolver finds the addresses of a host for each new connection. The default is
+	// net.DefaultResolver, and none beside a DialContext.
+	Resolver Resolver
 	// Deadline is the time for all attempts of a request: 10 s by default, and 20 s for a push. A
 	// context can end a request earlier.
 	Deadline time.Duration
@@ -50,12 +56,14 @@ type Settings struct {
 // cluster holds the HTTP APIs of one cluster.
 type cluster struct {
 	endpoints    []*endpoint
-	transport    *http.Transport
 	attempt      time.Duration
 	deadline     time.Duration
 	pushDeadline time.Duration
+	watchSilence time.Duration
 	// preferred gets the next request. It stays until it fails.
 	preferred atomic.Pointer[endpoint]
+	// watches has each open *Watch as a key.
+	watches sync.Map
 }
 
 func newCluster(settings Settings) (*cluster, *Error) {
@@ -70,18 +78,12 @@ func newCluster(settings Settings) (*cluster, *Error) {
 		attempt:      orDefault(settings.Attempt, defaultAttempt),
 		deadline:     orDefault(settings.Deadline, defaultDeadline),
 		pushDeadline: orDefault(settings.Deadline, defaultPushDeadline),
-	}
-	c.transport = &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: c.attempt}).DialContext,
-		TLSClientConfig:     withoutHTTP2(settings.TLS),
-		TLSHandshakeTimeout: c.attempt,
-		IdleConnTimeout:     idleTime,
-		MaxIdleConnsPerHost: idleConnectionsMax,
+		watchSilence: watchSilence,
 	}
 
 	isSeparator := func(c rune) bool { return c == ',' || unicode.IsSpace(c) }
 	for _, address := range strings.FieldsFunc(strings.Join(settings.APIs, ","), isSeparator) {
-		one, failure := newEndpoint(address, settings, c.transport)
+		one, failure := newEndpoint(address, settings, c.attempt)
 		if failure != nil {
 			return nil, failure
 		}
@@ -95,47 +97,63 @@ func newCluster(settings Settings) (*cluster, *Error) {
 	return c, nil
 }
 
-// withoutHTTP2 copies a configuration, to which another HTTP client may have added that protocol.
-func withoutHTTP2(config *tls.Config) *tls.Config {
-	config = config.Clone()
-	if config != nil {
-		config.NextProtos = nil
+// close ends the watches and the idle connections.
+func (c *cluster) close() {
+	c.watches.Range(func(watch, _ any) bool {
+		watch.(*Watch).Close()
+		return true
+	})
+
+	for _, one := range c.endpoints {
+		one.pool.Load().CloseIdleConnections()
 	}
-	return config
 }
 
-// repeat sends a request until a process answers or refuses it. wait is the time that the request
-// asks the cluster to wait. lost says that an earlier attempt may have taken effect.
+// repeat is failOver for a request whose answer is JSON.
 func (c *cluster) repeat(
 	ctx context.Context, r request, within, wait time.Duration,
-) (answer []byte, lost bool, _ *Error) {
+) (answer []byte, lost bool, failure *Error) {
+	lost, failure = c.failOver(ctx, within, wait, func(way *route, within time.Duration) (failure *Error) {
+		answer, failure = way.send(ctx, r, within)
+		return failure
+	})
+	return answer, lost, failure
+}
+
+// failOver makes attempts until a process answers or refuses one. wait is the time that the request
+// asks the cluster to wait. lost says that an earlier attempt may have taken effect.
+func (c *cluster) failOver(
+	ctx context.Context, within, wait time.Duration, attempt func(*route, time.Duration) *Error,
+) (lost bool, _ *Error) {
 	deadline := time.Now().Add(within + wait)
 	var failed failures
 
-	for round := 0; ; round++ {
-		for _, one := range c.from(c.preferred.Load()) {
-			answer, failure := one.send(ctx, r, shorter(time.Until(deadline), c.attempt+wait))
+	for rounds := 0; ; rounds++ {
+		for routes := c.roundFrom(c.preferred.Load()); routes.hasNext(); {
+			way := routes.next()
+			failure := attempt(way, shorter(time.Until(deadline), c.attempt+wait))
 			if failure == nil {
-				return answer, failed.lost, nil
+				return failed.lost, nil
 			}
 			// After a lost response, not even `offline` proves that the request had no effect.
 			if !failure.isTransient() && !failed.lost {
-				return nil, false, failure
+				return false, failure
 			}
 
-			failed.add(one, failure)
+			failed.add(way, failure)
 			// A cancellation says nothing about the process, but a passed deadline does.
 			if failure.isTransient() && ctx.Err() != context.Canceled {
-				c.avoid(one)
+				c.avoid(way)
 			}
 			if !failure.isTransient() || ctx.Err() != nil || time.Until(deadline) <= 0 {
-				return nil, failed.lost, failed.summary(ctx.Err())
+				return failed.lost, failed.summary(ctx.Err())
 			}
+			routes.addRest(way)
 		}
 
-		duration := failed.pause(round)
+		duration := failed.pause(rounds)
 		if duration >= time.Until(deadline) || !pause(ctx, duration) {
-			return nil, failed.lost, failed.summary(ctx.Err())
+			return failed.lost, failed.summary(ctx.Err())
 		}
 	}
 }
@@ -149,12 +167,18 @@ func (c *cluster) from(first *endpoint) []*endpoint {
 	return append(append([]*endpoint{}, c.endpoints[index:]...), c.endpoints[:index]...)
 }
 
+func (c *cluster) random() *endpoint { return c.endpoints[randomBelow(len(c.endpoints))] }
+
 func (c *cluster) next(one *endpoint) *endpoint { return c.from(one)[1%len(c.endpoints)] }
 
 // avoid sends the next request to another process than this one.
-func (c *cluster) avoid(one *endpoint) { c.preferred.CompareAndSwap(one, c.next(one)) }
+func (c *cluster) avoid(way *route) {
+	way.demote()
+	way.retirePool()
+	c.preferred.CompareAndSwap(way.endpoint, c.next(way.endpoint))
+}
 
-// failures holds the latest failed attempt of a request at each process.
+// failures holds the latest failed attempt of a request at each URL.
 type failures struct {
 	endpoints []*endpoint
 	latest    map[*endpoint]*Error
@@ -162,7 +186,8 @@ type failures struct {
 	lost bool
 }
 
-func (f *failures) add(one *endpoint, failure *Error) {
+func (f *failures) add(way *route, failure *Error) {
+	one := way.endpoint
 	if f.latest == nil {
 		f.latest = map[*endpoint]*Error{}
 	}
@@ -170,7 +195,10 @@ func (f *failures) add(one *endpoint, failure *Error) {
 		f.endpoints = append(f.endpoints, one)
 	}
 
-	f.latest[one] = failure
+	// A further address of the name that has no response does not hide the cause at the first one.
+	if len(way.excluded) == 0 || failure.Status != 0 {
+		f.latest[one] = failure
+	}
 	f.lost = f.lost || failure.Code == CodeUnknown
 }
 
@@ -208,8 +236,12 @@ func backoff(rounds int) time.Duration {
 	}
 
 	half := shorter(duration, longestPause) / 2
+	return half + randomBelow(half)
+}
+
+func randomBelow[T int | time.Duration](limit T) T {
 	// Before Go 1.20, math/rand has the same numbers in every process.
-	return half + time.Duration(new(maphash.Hash).Sum64()%uint64(half))
+	return T(new(maphash.Hash).Sum64() % uint64(limit))
 }
 
 // pause returns false if the context ends first.

@@ -1,8 +1,8 @@
 // Package switchboard connects Go programs to a Switchboard cluster.
 //
 // A [Registry] puts the users of your own WebSocket server into the directory, and passes pushes
-// and calls to their sockets. A [Service] pushes to users, calls them and looks them up. A
-// [TokenSigner] issues tokens for clients of Switchboard's gateways.
+// and calls to their sockets. A [Service] pushes to users, calls them, looks them up, disconnects
+// them, and watches changes. A [TokenSigner] issues tokens for clients of Switchboard's gateways.
 //
 // All three are safe for concurrent use.
 package switchboard

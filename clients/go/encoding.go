@@ -23,6 +23,9 @@ const (
 	textBytesMax     = 4096
 )
 
+// timeoutMax is the longest wait of a push or a disconnect, as in the API.
+const timeoutMax = time.Minute
+
 // marshal encodes a value without the escapes for HTML, which would count towards every limit.
 func marshal(value any) (json.RawMessage, error) {
 	var text bytes.Buffer
@@ -67,6 +70,13 @@ func checkOptionalName(field, name string, bytesMax int) *Error {
 	}
 	if !utf8.ValidString(name) || strings.IndexFunc(name, unicode.IsControl) >= 0 {
 		return errorf(CodeBadRequest, "%s: %.32q is not UTF-8 without control characters", field, name)
+	}
+	return nil
+}
+
+func checkTimeout(timeout time.Duration) *Error {
+	if timeout < 0 || timeout > timeoutMax {
+		return errorf(CodeBadRequest, "Timeout: not within 0 and %v", timeoutMax)
 	}
 	return nil
 }

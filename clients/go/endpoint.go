@@ -5,10 +5,12 @@ package switchboard
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -18,12 +20,14 @@ import (
 	"time"
 )
 
-// endpoint is the HTTP API of one process.
+// endpoint is one URL of the HTTP API. Each address of its host can be another process.
 type endpoint struct {
 	// base is the URL without credentials and without a slash at its end.
-	base      string
-	header    http.Header
-	transport *http.Transport
+	base   string
+	header http.Header
+	host   *host
+	// pool has the connections for requests.
+	pool atomic.Pointer[http.Transport]
 }
 
 // request is a POST if it has a body, and otherwise a GET.
@@ -33,11 +37,13 @@ type request struct {
 	path           string
 	body           []byte
 	idempotencyKey string
+	accept         string
+	trace          Trace
 	// changes says whether the request can have an effect.
 	changes bool
 }
 
-func newEndpoint(address string, settings Settings, transport *http.Transport) (*endpoint, *Error) {
+func newEndpoint(address string, settings Settings, attempt time.Duration) (*endpoint, *Error) {
 	parsed, err := url.Parse(address)
 	if err != nil || (parsed.Scheme != "http" && parsed.Scheme != "https") || parsed.Host == "" {
 		return nil, errorf(CodeBadRequest, "APIs: each is a URL that begins with http:// or https://")
@@ -60,69 +66,145 @@ func newEndpoint(address string, settings Settings, transport *http.Transport) (
 	}
 
 	base := parsed.Scheme + "://" + parsed.Host + strings.TrimSuffix(parsed.EscapedPath(), "/")
-	return &endpoint{base: base, header: header, transport: transport}, nil
+	e := &endpoint{base: base, header: header, host: newHost(settings)}
+	e.pool.Store(newTransport(settings.TLS, attempt))
+	return e, nil
+}
+
+func newTransport(config *tls.Config, attempt time.Duration) *http.Transport {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, attempt)
+		defer cancel()
+		return ctx.Value(routeKey{}).(*route).connect(ctx, network, address)
+	}
+
+	return &http.Transport{
+		DialContext:         dial,
+		TLSClientConfig:     withoutHTTP2(config),
+		TLSHandshakeTimeout: attempt,
+		IdleConnTimeout:     idleTime,
+		MaxIdleConnsPerHost: idleConnectionsMax,
+	}
+}
+
+// withoutHTTP2 copies a configuration, to which another HTTP client may have added that protocol.
+func withoutHTTP2(config *tls.Config) *tls.Config {
+	config = config.Clone()
+	if config != nil {
+		config.NextProtos = nil
+	}
+	return config
+}
+
+// exchange is a request whose response is being read.
+type exchange struct {
+	response *http.Response
+	cancel   context.CancelFunc
+	// expiry cancels the exchange at the end of the attempt, whichever step it has reached.
+	expiry *time.Timer
+	within time.Duration
 }
 
 // send sends a request once, and returns the JSON of a successful response.
-func (e *endpoint) send(ctx context.Context, r request, within time.Duration) ([]byte, *Error) {
-	if err := ctx.Err(); err != nil {
-		return nil, unsettled(false, err)
-	}
-
-	attempt, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
-	response, body, err := e.roundTrip(httptrace.WithClientTrace(attempt, trace), r)
-	if err != nil {
-		if ctx.Err() != nil {
-			err = ctx.Err()
-		} else if attempt.Err() != nil {
-			err = fmt.Errorf("no response within %v", within.Round(time.Millisecond))
-		}
-		return nil, unsettled(r.changes && connected.Load(), err)
-	}
-
-	if response.StatusCode/100 != 2 {
-		failure := errorOf(response.StatusCode, body, r.changes)
-		if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 31); err == nil {
-			failure.RetryAfter = time.Duration(seconds) * time.Second
-		}
+func (way *route) send(ctx context.Context, r request, within time.Duration) ([]byte, *Error) {
+	e, failure := way.open(ctx, r, within)
+	if failure != nil {
 		return nil, failure
 	}
+	defer e.close()
 
-	if !json.Valid(body) && (response.StatusCode != http.StatusNoContent || r.method != http.MethodDelete) {
+	body, err := io.ReadAll(e.response.Body)
+	if err != nil {
+		return nil, unsettled(r.changes, e.cause(ctx, err))
+	}
+
+	body = readable(body)
+	if !json.Valid(body) && (e.response.StatusCode != http.StatusNoContent || r.method != http.MethodDelete) {
 		return nil, unsettled(r.changes, fmt.Errorf("a response that is not JSON: %.*q", excerptMax, body))
 	}
 	return body, nil
 }
 
+// open sends a request once, and returns after the head of a successful response.
+func (way *route) open(ctx context.Context, r request, within time.Duration) (*exchange, *Error) {
+	if err := ctx.Err(); err != nil {
+		return nil, unsettled(false, err)
+	}
+
+	attempt, cancel := context.WithCancel(ctx)
+	e := &exchange{cancel: cancel, expiry: time.AfterFunc(within, cancel), within: within}
+	var err error
+	e.response, err = way.roundTrip(attempt, r)
+	if err == nil && e.response.StatusCode/100 == 2 {
+		return e, nil
+	}
+
+	defer e.close()
+	if err != nil {
+		return nil, unsettled(r.changes && way.mayHaveSent(), e.cause(ctx, err))
+	}
+	return nil, e.readRefusal(ctx, r.changes)
+}
+
+func (e *exchange) readRefusal(ctx context.Context, changes bool) *Error {
+	body, err := io.ReadAll(e.response.Body)
+	if err != nil {
+		return unsettled(changes, e.cause(ctx, err))
+	}
+
+	failure := errorOf(e.response.StatusCode, readable(body), changes)
+	if seconds, err := strconv.ParseUint(e.response.Header.Get("Retry-After"), 10, 31); err == nil {
+		failure.RetryAfter = time.Duration(seconds) * time.Second
+	}
+	return failure
+}
+
+// cause tells the end of the caller's context, and that of the attempt, from other errors.
+func (e *exchange) cause(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if hasExpired := !e.expiry.Stop(); hasExpired {
+		return fmt.Errorf("no response within %v", e.within.Round(time.Millisecond))
+	}
+	return err
+}
+
+func (e *exchange) close() {
+	e.expiry.Stop()
+	e.cancel()
+	if e.response != nil {
+		e.response.Body.Close()
+	}
+}
+
 // roundTrip uses the transport without an http.Client, so it follows no redirect.
-func (e *endpoint) roundTrip(ctx context.Context, r request) (*http.Response, []byte, error) {
+func (way *route) roundTrip(ctx context.Context, r request) (*http.Response, error) {
+	ctx = context.WithValue(ctx, routeKey{}, way)
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(info httptrace.GotConnInfo) { way.noteConnection(info.Conn) },
+	})
+
 	method := orDefault(r.method, http.MethodGet)
 	if r.body != nil {
 		method = orDefault(r.method, http.MethodPost)
 	}
-	outgoing, err := http.NewRequestWithContext(ctx, method, e.base+r.path, bytes.NewReader(r.body))
+	outgoing, err := http.NewRequestWithContext(ctx, method, way.base+r.path, bytes.NewReader(r.body))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
 	// With GetBody, the transport would repeat a push by itself, and hide that a response was lost.
 	outgoing.GetBody = nil
-	outgoing.Header = e.header.Clone()
+	outgoing.Header = way.header.Clone()
 	outgoing.Header.Set("Content-Type", "application/json")
 	if r.idempotencyKey != "" {
 		outgoing.Header.Set("Idempotency-Key", r.idempotencyKey)
 	}
-
-	response, err := e.transport.RoundTrip(outgoing)
-	if err != nil {
-		return nil, nil, err
+	if r.accept != "" {
+		outgoing.Header.Set("Accept", r.accept)
 	}
-	defer response.Body.Close()
+	r.trace.addTo(outgoing.Header)
 
-	body, err := io.ReadAll(response.Body)
-	return response, readable(body), err
+	return way.transport.RoundTrip(outgoing)
 }

@@ -26,6 +26,8 @@ var (
 	ErrClosed = errors.New("the registration or its registry is closed")
 	// ErrLeft says that the socket left a topic before its join was confirmed.
 	ErrLeft = errors.New("the socket has left the topic")
+	// ErrWatchClosed says that the watch or its service was closed.
+	ErrWatchClosed = errors.New("the watch is closed")
 )
 
 // excerptMax is the maximum length of a foreign response in a message, in characters.
@@ -80,12 +82,13 @@ type apiError struct {
 
 // refusal is the body of a response with an error.
 type refusal struct {
-	Error        apiError    `json:"error"`
-	Reason       string      `json:"reason"`
-	Connection   string      `json:"connection"`
-	Connections  []Candidate `json:"connections"`
-	Queued       int         `json:"queued"`
-	AsOfRevision *uint64     `json:"as_of_revision"`
+	Error          apiError    `json:"error"`
+	Reason         string      `json:"reason"`
+	Connection     string      `json:"connection"`
+	Connections    []Candidate `json:"connections"`
+	Queued         int         `json:"queued"`
+	AsOfRevision   *uint64     `json:"as_of_revision"`
+	OldestRevision uint64      `json:"oldest_revision"`
 }
 
 func errorf(code, format string, arguments ...any) *Error {

@@ -54,7 +54,7 @@ func TestTwoCopiesOfTheExampleShareARoom(t *testing.T) {
 	}
 
 	banned := unique("banned")
-	s.http("PUT", "/v1/bans/"+banned, map[string]any{})
+	must(s.service.Ban(s.ctx, banned, BanOptions{}))
 	_, refusal := nextMessage(s.open(address, "user="+banned+"&room="+room), "welcome")
 	s.equal(websocket.IsCloseError(refusal, closeSuperseded), true)
 
@@ -70,7 +70,7 @@ func TestTwoCopiesOfTheExampleShareARoom(t *testing.T) {
 		s.equal([]string{message.Event, string(message.Data)}, []string{"chat", `{"from":"` + users[0] + `","text":"hello"}`})
 	}
 	stop()
-	s.http("POST", "/v1/users/"+users[1]+"/disconnect", map[string]any{"code": 4321})
+	must(s.service.Disconnect(s.ctx, users[1], DisconnectOptions{Code: 4321}))
 	_, err := nextMessage(sockets[1], "chat")
 	s.equal(websocket.IsCloseError(err, 4321), true)
 

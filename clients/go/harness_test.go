@@ -3,14 +3,10 @@
 package switchboard
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log"
-	"net/http"
 	"os"
 	"reflect"
 	"strconv"
@@ -123,11 +119,7 @@ func (s *scene) settled(on server) {
 }
 
 // backlog counts the operations without a result.
-func (s server) backlog() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.session.unsent.Len() + len(s.session.taken)
-}
+func (s server) backlog() int { return s.Status().PendingChanges }
 
 // pusher is a Service or a Registry.
 type pusher interface {
@@ -157,26 +149,6 @@ func (s *scene) call(from *Service, to Receiver, call Call) (result CallResult, 
 		return !contains([]string{"stalled", "unreachable", "no_majority"}, result.Reason)
 	})
 	return result, err
-}
-
-// http sends a request that the library does not have, and returns the JSON of a success.
-func (s *scene) http(method, path string, body any) (answer map[string]any) {
-	s.Helper()
-	s.eventually(method+" "+path+" succeeds", func() bool {
-		var content io.Reader
-		if body != nil {
-			content = bytes.NewReader(mustMarshal(body))
-		}
-		request := must(http.NewRequestWithContext(s.ctx, method, s.apis[0]+path, content))
-		response := must(s.service.cluster.transport.RoundTrip(request))
-		defer response.Body.Close()
-		text := must(io.ReadAll(response.Body))
-		if response.StatusCode/100 == 4 {
-			s.Fatalf("%s %s: %s", method, path, text)
-		}
-		return response.StatusCode/100 == 2 && json.Unmarshal(text, &answer) == nil
-	})
-	return answer
 }
 
 func (s *scene) eventually(what string, holds func() bool) {

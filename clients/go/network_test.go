@@ -28,6 +28,13 @@ func (s *scene) refusingAPI() string {
 	return fmt.Sprint("http://127.0.0.1:", must(syscall.Getsockname(fd)).(*syscall.SockaddrInet4).Port)
 }
 
+// silentAPI returns the URL of a port that takes connections and never answers, like a frozen process.
+func (s *scene) silentAPI() string {
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	s.Cleanup(func() { listener.Close() })
+	return "http://" + listener.Addr().String()
+}
+
 // answeringAPI returns the URL of a proxy that answers all requests itself, and their counter.
 func (s *scene) answeringAPI(status int, body string) (string, *atomic.Int64) {
 	var requests atomic.Int64
@@ -45,7 +52,7 @@ func (s *scene) answeringAPI(status int, body string) (string, *atomic.Int64) {
 // after it has run then.
 func (s *scene) losingAPI(then func()) string {
 	forward := httputil.NewSingleHostReverseProxy(must(url.Parse(s.apis[0])))
-	forward.Transport = s.service.cluster.transport
+	forward.Transport = &http.Transport{DisableKeepAlives: true}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
 			forward.ServeHTTP(w, r)

@@ -152,3 +152,40 @@ func TestTheQueueOfPushesIsBounded(t *testing.T) {
 	_, err := hurried.Push(s.ctx, ToAll(), Push{})
 	s.fails(err, CodeUnavailable, "no result within")
 }
+
+func TestEventsAlternateAlthoughTheirCallbacksPanic(t *testing.T) {
+	s := begin(t)
+	way := s.relayTo(s.apis[0])
+	events := &logBuffer{}
+	report := func(event string) {
+		fmt.Fprint(events, event)
+		panic("broken handler")
+	}
+	on := s.server(RegistrySettings{
+		Settings:          patient(way.url),
+		OnClusterLost:     func(error) { report("lost ") },
+		OnClusterRegained: func() { report("regained ") },
+	})
+	s.equal(on.Status(), Status{State: StateConnecting})
+	s.connect(on, RegisterOptions{})
+
+	// A stalled machine can add outages.
+	reaches := func(state State, unpaired string) {
+		s.Helper()
+		s.eventually("the events agree with the state "+string(state), func() bool {
+			return on.Status().State == state && strings.ReplaceAll(events.String(), "lost regained ", "") == unpaired
+		})
+	}
+	for turn := 0; turn < 2; turn++ {
+		way.cut()
+		reaches(StateDisconnected, "lost ")
+		way.mend()
+		reaches(StateConnected, "")
+	}
+
+	on.StartPush(ToUser("nobody"), Push{})
+	// A stalled machine may leave the session to its lease.
+	_ = on.Close(s.ctx)
+	last := on.Status()
+	s.equal(last, Status{State: StateClosed, Session: on.Session(), Reconnects: last.Reconnects})
+}

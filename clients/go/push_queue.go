@@ -27,7 +27,7 @@ type pushQueue struct {
 	open, openBytes int
 	openOn          *stream
 	// unfinished counts the pushes without a result.
-	unfinished int
+	unfinished, unfinishedBytes int
 }
 
 // PendingPush is a push of a [Registry] that has begun.
@@ -70,6 +70,7 @@ func (r *Registry) StartPush(to Receiver, push Push) *PendingPush {
 
 	q := &r.pushes
 	q.unfinished++
+	q.unfinishedBytes += p.frameBytes
 	if failure == nil {
 		failure = r.admit(p)
 	}
@@ -244,6 +245,7 @@ func (p *PendingPush) finish(result PushResult, err error) {
 	close(p.done)
 
 	r.pushes.unfinished--
+	r.pushes.unfinishedBytes -= p.frameBytes
 	if r.pushes.unfinished == 0 {
 		r.announceChange()
 	}

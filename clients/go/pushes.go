@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// pushTimeoutMax is the maximum of Push.Timeout, as in the API.
-const pushTimeoutMax = time.Minute
-
 // Ack is the condition under which a connection counts as delivered.
 type Ack string
 
@@ -45,6 +42,9 @@ type Push struct {
 	RatePerSecond int
 	// IdempotencyKey lets the application repeat the push. By default each push has a random one.
 	IdempotencyKey string
+	// Trace is the context of the sender. Only a Service sends it: a push on the session stream of a
+	// Registry has none.
+	Trace Trace
 }
 
 // Outcome says what became of a push or a call.
@@ -130,8 +130,8 @@ func (p Push) body(to receiverFields) (pushBody, *Error) {
 		body.TTLMs = &ttl
 	}
 
-	if p.Timeout < 0 || p.Timeout > pushTimeoutMax {
-		return body, errorf(CodeBadRequest, "Timeout: not within 0 and %v", pushTimeoutMax)
+	if failure := checkTimeout(p.Timeout); failure != nil {
+		return body, failure
 	}
 	if _, isBinary := p.Data.([]byte); !isBinary {
 		var err error

@@ -16,6 +16,8 @@ const (
 	closeSuperseded = 4004
 	// closeConnectionLimit is the code of gateways for a user with too many connections.
 	closeConnectionLimit = 4105
+	// closeSlowConsumer is the code of gateways for a client that reads too slowly.
+	closeSlowConsumer = 4130
 
 	closeReasonBytesMax = 123
 	remoteBytesMax      = 255
@@ -188,7 +190,9 @@ func (reg *Registration) Registered(ctx context.Context) bool { return reg.wait(
 func (reg *Registration) Send(message Message) bool {
 	reg.registry.mu.Lock()
 	defer reg.registry.mu.Unlock()
-	return reg.blockedStatus() == "" && reg.enqueue(&write{registration: reg, message: &message, bytes: message.size()})
+
+	w := &write{registration: reg, message: &message, bytes: message.size()}
+	return reg.blockedStatus() == "" && w.enqueue()
 }
 
 // Connection returns the ID of the connection, and "" while the directory does not have it. A new
@@ -344,7 +348,7 @@ func (reg *Registration) enqueue(j job) bool {
 
 	if !reg.registry.enqueue(&reg.callbacks, j) {
 		reg.registry.logRarely("slow", "closing a socket of %q, because it reads too slowly", reg.user)
-		reg.evict(ErrClosed, closeTryAgain, "slow_consumer")
+		reg.evict(ErrClosed, closeSlowConsumer, "slow_consumer")
 		return false
 	}
 	return true

@@ -48,7 +48,14 @@ type RegistrySettings struct {
 	OnDrain func()
 	// OnMessage gets the pushes to the session of this process, one at a time and in order.
 	OnMessage func(Message)
-	// ErrorLog gets failures and recoveries. The default is the standard logger.
+	// OnClusterLost runs when the stream has ended and no gateway takes a new one, or when the lease
+	// has lapsed. It alternates with OnClusterRegained, and the two run one at a time.
+	OnClusterLost func(error)
+	// OnClusterRegained runs when the registry has a stream and a lease again.
+	OnClusterRegained func()
+	// Logger gets failures and recoveries. It takes a *slog.Logger.
+	Logger Logger
+	// ErrorLog gets those lines if there is no Logger. The default is the standard logger.
 	ErrorLog *log.Logger
 }
 
@@ -81,6 +88,10 @@ type Registry struct {
 	pushes    pushQueue
 	recent    recentWrites
 	log       logState
+	health    healthState
+
+	queuedWrites  int
+	droppedWrites uint64
 }
 
 type phase int
@@ -101,7 +112,9 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 	settings.Name = orDefault(settings.Name, defaultName())
 	settings.Lease = orDefault(settings.Lease, defaultLease)
 	settings.CallsMax = orDefault(settings.CallsMax, defaultCallsMax)
-	settings.ErrorLog = orDefault(settings.ErrorLog, log.Default())
+	if settings.Logger == nil {
+		settings.Logger = plainLogger{orDefault(settings.ErrorLog, log.Default())}
+	}
 	if failure := settings.check(); failure != nil {
 		return nil, failure
 	}
@@ -113,10 +126,11 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 		closed:        make(chan struct{}),
 		registrations: map[uint64]*Registration{},
 		waiting:       map[*Registration]struct{}{},
-		carrier:       carrierState{next: service.cluster.endpoints[0], wakeSearch: make(chan struct{}, 1)},
+		carrier:       carrierState{next: service.cluster.random(), wakeSearch: make(chan struct{}, 1)},
 		session:       sessionState{pending: map[*Registration]struct{}{}},
 		topics:        topicState{byName: map[string]*topic{}, watchers: map[string]map[*watcher]struct{}{}},
 		log:           logState{reported: map[string]bool{}, latest: map[string]time.Time{}},
+		health:        healthState{state: StateConnecting},
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r, nil
@@ -222,6 +236,7 @@ func (r *Registry) Close(ctx context.Context) error {
 
 func (r *Registry) shutDown(ctx context.Context) error {
 	r.phase = phaseClosing
+	r.health.close()
 	r.announceChange()
 	for _, registration := range r.registrations {
 		registration.end(ErrClosed)

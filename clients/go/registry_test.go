@@ -75,7 +75,7 @@ func TestABlockedSocketDelaysNobodyAndIsClosedWhenItsQueueIsFull(t *testing.T) {
 	large := Message{Binary: make([]byte, 1<<20)}
 	for ; blocked.Send(large); queued++ {
 	}
-	s.equal([]any{queued, receive(s, blocked.closes)}, []any{31, "1013 slow_consumer"})
+	s.equal([]any{queued, receive(s, blocked.closes)}, []any{31, "4130 slow_consumer"})
 	s.logs(on, "too slowly")
 	s.eventually("its user is offline", func() bool { return !must(s.service.User(s.ctx, blocked.user)).Online })
 }
@@ -144,14 +144,15 @@ func TestAClientLearnsOfSubscriptionsByServices(t *testing.T) {
 	added := unique("added")
 	c := subscriber{newSocket(unique("user")), make(chan string, 10)}
 	s.register(s.server(RegistrySettings{}), c.socket, c, RegisterOptions{}, own)
-	change := func(verb string, topics ...string) string {
-		s.eventually(verb+" changes the connection", func() bool {
-			return s.http("POST", "/v1/users/"+c.user+"/"+verb, map[string]any{"topics": topics})["connections"] == 1.0
+	type serviceMethod func(context.Context, string, ...string) (SubscriptionResult, error)
+	change := func(method serviceMethod, topics ...string) string {
+		s.eventually("the connection is changed", func() bool {
+			return must(method(s.ctx, c.user, topics...)).Connections == 1
 		})
 		return receive(s, c.changes)
 	}
-	s.equal(change("subscribe", own, added), fmt.Sprint([]string{added}, true))
-	s.equal(change("unsubscribe", own, "other"), fmt.Sprint([]string{own}, false))
+	s.equal(change(s.service.Subscribe, own, added), fmt.Sprint([]string{added}, true))
+	s.equal(change(s.service.Unsubscribe, own, "other"), fmt.Sprint([]string{own}, false))
 }
 
 func TestAClientOfAGatewaySeesSocketsComeAndGo(t *testing.T) {
@@ -227,7 +228,7 @@ func TestJSONTooDeepForGoFailsOnlyItsOwnPush(t *testing.T) {
 	c := s.connect(on, RegisterOptions{})
 	body := []byte(`{"data":` + strings.Repeat("[", 10001) + strings.Repeat("]", 10001) + `}`)
 	s.eventually("the log names the frame", func() bool {
-		s.service.cluster.endpoints[0].send(s.ctx, request{path: ToUser(c.user).pushPath(), body: body}, patience)
+		s.service.cluster.repeat(s.ctx, request{path: ToUser(c.user).pushPath(), body: body}, patience, 0)
 		return strings.Contains(on.log.String(), "can't read")
 	})
 	s.deliver(on, ToUser(c.user), Push{Event: "flat", Data: json.RawMessage("[[]]")})

@@ -41,8 +41,8 @@ func (s *Service) WithConsistency(consistency Consistency) *Service {
 	return &Service{cluster: s.cluster, consistency: consistency}
 }
 
-// Close closes the idle connections to the cluster. Open requests end with their contexts.
-func (s *Service) Close() { s.cluster.transport.CloseIdleConnections() }
+// Close ends all watches, and closes the idle connections. Open requests end with their contexts.
+func (s *Service) Close() { s.cluster.close() }
 
 // Push sends a message. All attempts have one idempotency key, so the message arrives once.
 //
@@ -137,7 +137,10 @@ func (s *Service) push(
 		return nil, failure
 	}
 
-	r := request{path: path + s.query(url.Values{}), body: body, idempotencyKey: tried.idempotencyKey, changes: true}
+	r := request{
+		path: path + s.query(url.Values{}), body: body, idempotencyKey: tried.idempotencyKey, trace: push.Trace,
+		changes: true,
+	}
 	var answer []byte
 	answer, tried.lost, failure = s.cluster.repeat(ctx, r, s.cluster.pushDeadline, push.Timeout)
 	return answer, failure

@@ -159,3 +159,38 @@ func TestAPushIsUnknownIfItsReceiverLeavesAfterALostResponse(t *testing.T) {
 	s.fails(err, CodeUnknown, "may have")
 	s.equal(result.Outcome, OutcomeUnknown)
 }
+
+func TestDisconnectClosesOnlyTheChosenConnections(t *testing.T) {
+	s := begin(t)
+	on := s.server(RegistrySettings{})
+	phone := s.connect(on, RegisterOptions{Device: "phone"})
+	spared := s.arrive(on, phone.user)
+	chosen := s.arrive(on, phone.user)
+
+	result := must(s.service.Disconnect(s.ctx, phone.user, DisconnectOptions{
+		Code: 4321, Reason: "bye", Devices: []string{"web"}, Except: []string{spared.Connection()}, Timeout: patience,
+	}))
+	s.equal(receive(s, chosen.closes), "4321 bye")
+	s.equal([]any{result.Revision > 0, len(result.Pending), phone.Err(), spared.Err()}, []any{true, 0, nil, nil})
+
+	s.equal(must(s.service.Disconnect(s.ctx, "nobody", DisconnectOptions{})).Disconnected, 0)
+	_, err := s.service.Disconnect(s.ctx, phone.user, DisconnectOptions{Code: 1000})
+	s.fails(err, CodeBadRequest, "code")
+}
+
+func TestPushesAndCallsCarryTheTraceOfTheirSender(t *testing.T) {
+	s := begin(t)
+	a := s.connectAgent(s.server(RegistrySettings{}))
+	trace := Trace{Parent: "00-5b8efff798038103d269b633813fc60c-eee19b7ec3c1b174-01", State: "shop=1"}
+	s.deliver(s.service, ToUser(a.user), Push{Event: "traced", Trace: trace})
+	s.equal(s.gets(a.socket, "traced").Trace, trace)
+	s.deliver(s.service, ToUser(a.user), Push{Event: "invalid", Trace: Trace{Parent: "a\nb"}})
+	s.equal(s.gets(a.socket, "invalid").Trace, Trace{})
+
+	s.eventually("a call arrives", func() bool {
+		// The agent answers no call.
+		_, _ = s.service.Call(s.ctx, ToUser(a.user), Call{Event: "job", Trace: trace, Timeout: time.Second})
+		return len(a.calls) > 0
+	})
+	s.equal(receive(s, a.calls).Trace, trace)
+}

@@ -263,7 +263,7 @@ func (r *Registry) syncAnswered(open *openSync, raw response) {
 func (r *Registry) renew(sent time.Time, answer syncResponse) {
 	s := &r.session
 	s.answered = time.Now()
-	s.serveUntil = sent.Add(fromMillis(answer.ServeMs))
+	r.extendLease(sent.Add(fromMillis(answer.ServeMs)))
 	s.revision = answer.Revision
 	s.renewEvery = fromMillis(answer.RenewEveryMs)
 
@@ -307,7 +307,7 @@ func (r *Registry) syncFailed(open *openSync, failure *Error) {
 	carrier := r.carrier.current
 	switch failure.Status {
 	case 410:
-		s.serveUntil = time.Time{}
+		r.revokeLease(failure)
 		carrier.isDetached = true
 	case 412:
 		carrier.isDetached = true
@@ -321,7 +321,7 @@ func (r *Registry) syncFailed(open *openSync, failure *Error) {
 
 	// A lost stream or session has its own line, if the next attach does not mend it.
 	if carrier.holdsSession() && s.failures > 0 {
-		r.logOnce(failureUnavailable, "the cluster confirms no changes; trying again: %s: %s",
+		r.logOnce(Logger.Warn, failureUnavailable, "the cluster confirms no changes; trying again: %s: %s",
 			carrier.name(), failure.Message)
 	}
 
@@ -421,7 +421,7 @@ func (r *Registry) attached(sent time.Time, answer syncResponse) {
 func (r *Registry) restart(id string) {
 	s := &r.session
 	if s.id != "" && r.phase == phaseRunning {
-		r.logOnce("session "+s.id, "the session %s has ended, as when this process is blocked or cut off "+
+		r.logOnce(Logger.Warn, "session "+s.id, "the session %s has ended, as when this process is blocked or cut off "+
 			"for longer than its lease of %v; registering %d sockets again", s.id, r.settings.Lease, len(r.registrations))
 	}
 

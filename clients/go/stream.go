@@ -33,7 +33,7 @@ var (
 
 type stream struct {
 	registry *Registry
-	endpoint *endpoint
+	route    *route
 	socket   *websocket.Conn
 	hello    hello
 	// attachment is the number of its attach, and 0 before that.
@@ -77,13 +77,18 @@ func (r response) failure(changes bool) *Error {
 }
 
 // dial opens a stream, and reads its hello. It runs without the lock.
-func (r *Registry) dial(one *endpoint, within time.Duration) (*stream, *Error) {
-	ctx, cancel := context.WithTimeout(r.ctx, within)
+func (r *Registry) dial(way *route, within time.Duration) (*stream, *Error) {
+	deadline := time.Now().Add(within)
+	ctx, cancel := context.WithDeadline(r.ctx, deadline)
 	defer cancel()
 
-	dialer := websocket.Dialer{TLSClientConfig: one.transport.TLSClientConfig, ReadBufferSize: readBufferBytes}
-	address := "ws" + strings.TrimPrefix(one.base, "http") + "/v1/sessions:stream"
-	socket, refusal, err := dialer.DialContext(ctx, address, one.header)
+	dialer := websocket.Dialer{
+		NetDialContext:  way.connect,
+		TLSClientConfig: way.transport.TLSClientConfig,
+		ReadBufferSize:  readBufferBytes,
+	}
+	address := "ws" + strings.TrimPrefix(way.base, "http") + "/v1/sessions:stream"
+	socket, refusal, err := dialer.DialContext(ctx, address, way.header)
 	if err != nil && refusal != nil {
 		// The dialer has the start of the body in memory, so reading it does not fail.
 		body, _ := io.ReadAll(refusal.Body)
@@ -96,19 +101,19 @@ func (r *Registry) dial(one *endpoint, within time.Duration) (*stream, *Error) {
 	}
 
 	s := &stream{
-		registry: r, endpoint: one, socket: socket, wakeWriter: make(chan struct{}, 1),
+		registry: r, route: way, socket: socket, wakeWriter: make(chan struct{}, 1),
 		requests: map[uint64]func(response){}, cancels: map[uint64]func(){},
 	}
-	if err := s.readHello(within); err != nil {
+	if err := s.readHello(deadline); err != nil {
 		socket.Close()
 		return nil, unsettled(false, fmt.Errorf("no hello of a carrier: %w", err))
 	}
 	return s, nil
 }
 
-func (s *stream) readHello(within time.Duration) error {
+func (s *stream) readHello(deadline time.Time) error {
 	s.socket.SetReadLimit(readBytesMax)
-	if err := s.socket.SetReadDeadline(time.Now().Add(within)); err != nil {
+	if err := s.socket.SetReadDeadline(deadline); err != nil {
 		return err
 	}
 	if err := s.socket.ReadJSON(&s.hello); err != nil {
@@ -132,7 +137,7 @@ func (s *stream) start() {
 	go s.write()
 }
 
-func (s *stream) name() string { return s.hello.Gateway + " at " + s.endpoint.base }
+func (s *stream) name() string { return s.hello.Gateway + " at " + s.route.base }
 
 // holdsSession reports whether the stream can carry requests. A stream can be nil.
 func (s *stream) holdsSession() bool { return s != nil && !s.isClosed && !s.isDetached }

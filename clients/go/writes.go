@@ -107,6 +107,7 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 		return nil, receipt{Status: blockedStatus}
 	}
 	if d.DataError != "" {
+		r.droppedWrites++
 		return nil, receipt{Status: statusRefused}
 	}
 
@@ -126,7 +127,7 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 		w.ackDeadline = time.Now().Add(d.timeout())
 	}
 
-	if !reg.enqueue(w) {
+	if !w.enqueue() {
 		return nil, receipt{Status: statusSlow}
 	}
 	if d.Keyed {
@@ -138,6 +139,9 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 // refuseWrite is blockedStatus for a push, whose loss the client has to learn of.
 func (reg *Registration) refuseWrite() status {
 	blockedStatus := reg.blockedStatus()
+	if blockedStatus != "" && reg != nil {
+		reg.registry.droppedWrites++
+	}
 	if blockedStatus == statusFenced {
 		reg.tellMissedWithLease()
 	}
@@ -163,6 +167,18 @@ func (t *tally) finish() {
 	t.done = nil
 	t.receipts = nil
 	done(receipts)
+}
+
+// enqueue returns false if the queue of the socket is full.
+func (w *write) enqueue() bool {
+	r := w.registration.registry
+	if !w.registration.enqueue(w) {
+		r.droppedWrites++
+		return false
+	}
+
+	r.queuedWrites++
+	return true
 }
 
 func (w *write) size() int { return w.bytes }
@@ -209,6 +225,7 @@ func (w *write) end(err error) {
 
 	switch {
 	case err != nil:
+		reg.registry.droppedWrites++
 		w.settle(receipt{Status: statusGone})
 	case w.ackDeadline.IsZero():
 		w.settle(receipt{Status: statusWritten})
@@ -222,8 +239,9 @@ func (w *write) end(err error) {
 	}
 }
 
-// release keeps a remembered write from holding its payload and its socket.
+// release ends the wait for the socket. A remembered write must hold neither it nor the payload.
 func (w *write) release() {
+	w.registration.registry.queuedWrites--
 	w.registration = nil
 	w.message = nil
 }

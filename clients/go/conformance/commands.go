@@ -77,6 +77,11 @@ func (c *client) begin(ctx context.Context, next command) func(done frame) error
 		return c.beginPush(next)
 	case "call":
 		return func(done frame) error { return c.call(ctx, next, done) }
+	case "status":
+		return c.server.addStatus
+	case "block":
+		c.isBlocked.Store(true)
+		return func(frame) error { return nil }
 	case "serve":
 		return func(done frame) error {
 			done["may"] = c.registration.MayServe(ctx)
@@ -92,7 +97,7 @@ func (c *client) beginPush(next command) func(done frame) error {
 		push.Data = next.Binary
 	}
 
-	pending := c.registry.StartPush(next.receiver(), push)
+	pending := c.server.registry.StartPush(next.receiver(), push)
 	return func(done frame) error {
 		// The push goes on if its client leaves.
 		result, err := pending.Wait(context.Background())
@@ -105,7 +110,7 @@ func (c *client) beginPush(next command) func(done frame) error {
 }
 
 func (c *client) call(ctx context.Context, next command, done frame) error {
-	result, err := c.registry.Call(ctx, next.receiver(), switchboard.Call{
+	result, err := c.server.registry.Call(ctx, next.receiver(), switchboard.Call{
 		Event:   next.Event,
 		Data:    next.Data,
 		Wait:    time.Duration(next.WaitMs) * time.Millisecond,

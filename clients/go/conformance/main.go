@@ -70,10 +70,12 @@ func work(ctx context.Context) {
 			Key:  os.Getenv("SWITCHBOARD_KEY"),
 			App:  os.Getenv("SWITCHBOARD_APP"),
 		},
-		Lease:     time.Duration(number(os.Getenv("LEASE_MS"))) * time.Millisecond,
-		Reattach:  time.Duration(number(os.Getenv("REATTACH_MS"))) * time.Millisecond,
-		OnDrain:   s.sendAway,
-		OnMessage: s.tellAll,
+		Lease:             time.Duration(number(os.Getenv("LEASE_MS"))) * time.Millisecond,
+		Reattach:          time.Duration(number(os.Getenv("REATTACH_MS"))) * time.Millisecond,
+		OnDrain:           s.sendAway,
+		OnMessage:         s.tellAll,
+		OnClusterLost:     func(error) { s.noteEvent("lost") },
+		OnClusterRegained: func() { s.noteEvent("regained") },
 	})
 	if err != nil {
 		log.Fatal(err)

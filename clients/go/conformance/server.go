@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -21,18 +22,26 @@ const closeTime = time.Second
 
 type frame map[string]any
 
+func (f frame) with(trace switchboard.Trace) frame {
+	f["traceparent"] = orNull(trace.Parent)
+	f["tracestate"] = orNull(trace.State)
+	return f
+}
+
 type server struct {
 	registry *switchboard.Registry
 	mu       sync.Mutex
 	clients  map[*client]struct{}
+	events   []string
 }
 
 type client struct {
-	registry     *switchboard.Registry
+	server       *server
 	registration *switchboard.Registration
 	socket       *websocket.Conn
 	// writing keeps the results of commands apart from the writes of the registry.
-	writing sync.Mutex
+	writing   sync.Mutex
+	isBlocked atomic.Bool
 }
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -42,7 +51,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer socket.Close()
 
-	c := &client{registry: s.registry, socket: socket}
+	c := &client{server: s, socket: socket}
 	query := r.URL.Query()
 	c.registration, err = s.registry.Register(query.Get("user"), c, switchboard.RegisterOptions{
 		Policy: switchboard.Policy(query.Get("policy")),
@@ -86,6 +95,20 @@ func (s *server) all() (clients []*client) {
 	return clients
 }
 
+func (s *server) noteEvent(event string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.events = append(s.events, event)
+}
+
+func (s *server) addStatus(done frame) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	done["status"] = s.registry.Status()
+	done["events"] = append([]string{}, s.events...)
+	return nil
+}
+
 func (s *server) sendAway() {
 	for _, c := range s.all() {
 		go c.Close(websocket.CloseServiceRestart, "restart")
@@ -94,14 +117,14 @@ func (s *server) sendAway() {
 
 func (s *server) tellAll(message switchboard.Message) {
 	for _, c := range s.all() {
-		c.tell(frame{"type": "message", "event": orNull(message.Event), "data": message.Data})
+		c.tell(frame{"type": "message", "event": orNull(message.Event), "data": message.Data}.with(message.Trace))
 	}
 }
 
 func (c *client) greet(ctx context.Context) {
 	if c.registration.MayServe(ctx) {
 		connection := orNull(c.registration.Connection())
-		session := orNull(c.registry.Session())
+		session := orNull(c.server.registry.Session())
 		if connection == nil {
 			session = nil
 		}
@@ -109,11 +132,17 @@ func (c *client) greet(ctx context.Context) {
 	}
 }
 
-func (c *client) Push(_ context.Context, message switchboard.Message) error {
+func (c *client) Push(ctx context.Context, message switchboard.Message) error {
+	if c.isBlocked.Load() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+
 	if message.Binary == nil {
 		event := orNull(message.Event)
 		topic := orNull(message.Topic)
-		return c.write(frame{"type": "push", "event": event, "topic": topic, "from": message.From, "data": message.Data})
+		push := frame{"type": "push", "event": event, "topic": topic, "from": message.From, "data": message.Data}
+		return c.write(push.with(message.Trace))
 	}
 
 	c.writing.Lock()
@@ -122,7 +151,7 @@ func (c *client) Push(_ context.Context, message switchboard.Message) error {
 }
 
 func (c *client) Call(ctx context.Context, call *switchboard.IncomingCall) error {
-	err := c.write(frame{"type": "call", "id": call.ID, "event": call.Event, "data": call.Data})
+	err := c.write(frame{"type": "call", "id": call.ID, "event": call.Event, "data": call.Data}.with(call.Trace))
 	go func() {
 		<-ctx.Done()
 		if call.Interruption() != "" {
