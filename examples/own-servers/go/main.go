@@ -12,90 +12,42 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/gorilla/websocket"
-
 	"switchboard"
 )
 
-// client is one socket. It has a write queue in the registry, so one goroutine writes at a time.
-type client struct{ socket *websocket.Conn }
-
-func (c client) Push(_ context.Context, message switchboard.Message) error {
-	return c.socket.WriteJSON(message)
-}
-
-// Missed tells the client to load its state again.
-func (c client) Missed() { c.socket.WriteJSON(switchboard.Message{Event: "missed"}) }
-
-func (c client) Close(code int, reason string) {
-	frame := websocket.FormatCloseMessage(code, reason)
-	c.socket.WriteControl(websocket.CloseMessage, frame, time.Now().Add(time.Second))
-	c.socket.Close()
-}
-
-func serve(registry *switchboard.Registry, w http.ResponseWriter, r *http.Request) {
-	ctx := r.Context()
-	// Check a token or a cookie here, and take the user from it.
-	user := r.FormValue("user")
-	room := "room:" + r.FormValue("room")
-
-	socket, err := (&websocket.Upgrader{}).Upgrade(w, r, nil)
-	if err != nil {
-		return
-	}
-	defer socket.Close()
-	socket.SetReadLimit(16 << 10)
-
-	c := client{socket}
-	registration, err := registry.Register(user, c, switchboard.RegisterOptions{})
-	if err != nil {
-		c.Close(websocket.ClosePolicyViolation, "invalid user")
-		return
-	}
-	defer registration.Unregister()
-
-	// After Join, every push to the user or to the room finds this socket.
-	if registration.Join(ctx, room) != nil {
-		// A refused client has its close code from the registry by now.
-		c.Close(websocket.ClosePolicyViolation, "invalid room")
-		return
-	}
-	registration.Send(switchboard.Message{Event: "welcome", Topic: room})
-
-	for {
-		_, text, err := socket.ReadMessage()
-		if err != nil {
-			return
-		}
-		if registration.MayServe(ctx) {
-			data := map[string]string{"from": user, "text": string(text)}
-			registry.StartPush(switchboard.ToTopic(room), switchboard.Push{Event: "chat", Data: data})
-		}
-	}
-}
-
 func main() {
-	registry, err := switchboard.NewRegistry(switchboard.RegistrySettings{Settings: switchboard.Settings{
-		APIs: []string{setting("SWITCHBOARD_APIS", "http://127.0.0.1:8101,http://127.0.0.1:8102")},
-		Key:  os.Getenv("SWITCHBOARD_KEY"),
-	}})
+	sockets := &chat{}
+	registry, err := switchboard.NewRegistry(switchboard.RegistrySettings{
+		Settings: switchboard.Settings{
+			APIs: []string{setting("SWITCHBOARD_APIS", "http://127.0.0.1:8101,http://127.0.0.1:8102")},
+			Key:  os.Getenv("SWITCHBOARD_KEY"),
+		},
+		OnDrain: sockets.closeAll,
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
+	sockets.registry = registry
+
+	stopped, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 
 	listener, err := net.Listen("tcp", setting("LISTEN", "127.0.0.1:8000"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	stopped, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-
-	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { serve(registry, w, r) })
-	go func() { log.Fatal(http.Serve(listener, nil)) }()
+	server := &http.Server{Handler: sockets, ReadHeaderTimeout: time.Minute, IdleTimeout: time.Minute}
+	go func() {
+		if err := server.Serve(listener); err != http.ErrServerClosed {
+			log.Fatal(err)
+		}
+	}()
 	fmt.Printf("ws://%s/\n", listener.Addr())
 
 	<-stopped.Done()
-	if err := registry.Close(context.Background()); err != nil {
+	// An http.Server leaves its WebSockets open.
+	server.Close()
+	if err := sockets.stop(); err != nil {
 		log.Print(err)
 	}
 }
@@ -105,4 +57,13 @@ func setting(name, fallback string) string {
 		return value
 	}
 	return fallback
+}
+
+// duration reads a setting in milliseconds.
+func duration(name, fallback string) time.Duration {
+	value, err := time.ParseDuration(setting(name, fallback) + "ms")
+	if err != nil || value <= 0 {
+		log.Fatalf("%s: not a positive number", name)
+	}
+	return value
 }
