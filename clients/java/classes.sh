@@ -38,8 +38,11 @@ compile() {
     echo "$classes:$3"
 }
 
-# library: prints the class path of the library.
+# library: prints the class path of the library. JACKSON_CLASSPATH replaces Debian's Jackson in it.
+# The compiler always gets Debian's, as it does for a release.
 library() {
-    local jackson
-    jackson=$(debian_jars jackson-{core,databind,annotations}) && compile library clients/java/src/main/java "$jackson"
+    local jackson classpath
+    jackson=$(debian_jars jackson-{core,databind,annotations}) || return
+    classpath=$(compile library clients/java/src/main/java "$jackson") || return
+    echo "${classpath%%:*}:${JACKSON_CLASSPATH:-$jackson}"
 }
