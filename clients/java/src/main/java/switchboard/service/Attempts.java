@@ -69,7 +69,19 @@ abstract class Attempts<T> {
     }
 
     private void beginRound() {
-        turn = cluster.inTurn().iterator();
+        CompletableFuture<Void> lookup = round == 0 ? cluster.endpoints.recent() : cluster.endpoints.refresh(true);
+        if (lookup.isDone()) {
+            beginTurn();
+            return;
+        }
+
+        // A slow lookup leaves half of the time to the addresses that are known.
+        Threads.completeAfter(leftMs() / 2, lookup);
+        lookup.thenRunAsync(() -> step(this::beginTurn), Threads::callback);
+    }
+
+    private void beginTurn() {
+        turn = cluster.endpoints.forRequest().iterator();
         next();
     }
 
@@ -99,6 +111,10 @@ abstract class Attempts<T> {
         }
 
         if (cluster.isClosed() || pause >= leftMs()) {
+            // Silent addresses can use up the deadline of every request within its first round.
+            if (!cluster.isClosed()) {
+                cluster.endpoints.refresh(true);
+            }
             result.complete(exhausted());
         } else if (turn.hasNext()) {
             next();

@@ -15,7 +15,7 @@ public record Ban(String user, Instant until, String reason, long revision) {
     /**
      * New ban, with the number of connections that it has closed.
      *
-     * @param pending connections that were not gone within 2 s
+     * @param pending connections that were not gone in time
      */
     public record Result(Ban ban, long disconnected, List<String> pending) {
         static Result of(JsonNode body) {
@@ -24,7 +24,7 @@ public record Ban(String user, Instant until, String reason, long revision) {
     }
 
     static Ban of(JsonNode body) {
-        return new Ban(body.required("user").asText(), Json.time(body, "until"), Json.text(body, "reason"),
+        return new Ban(Json.required(body, "user").asText(), Json.time(body, "until"), Json.text(body, "reason"),
                 body.path("revision").asLong());
     }
 }

@@ -83,14 +83,14 @@ final class CallAttempts extends Attempts<CallResult> {
         if (refusal == null) {
             String reason = error.body().path("reason").asText("no_response");
             if (reason.equals("no_response")) {
-                cluster.avoid(endpoint);
+                cluster.endpoints.avoid(endpoint);
             }
             result.complete(
                     new CallResult.Unknown(reason, error.reworded(SwitchboardException.UNKNOWN, error.getMessage())));
         } else if (refusal.retry == RetryScope.NONE) {
             result.complete(new CallResult.NotSent(refusal.reason, error));
         } else {
-            cluster.avoid(endpoint);
+            cluster.endpoints.avoid(endpoint);
             refusals.put(endpoint, refusal);
         }
     }

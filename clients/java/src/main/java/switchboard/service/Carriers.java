@@ -2,13 +2,15 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.ArrayDeque;
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Collectors;
 
 /** Streams of a session: the current one, the search for the next one, and those that retire. */
@@ -16,6 +18,9 @@ final class Carriers implements SessionStream.Listener {
     /** Times for the WebSocket and for the {@code attach} in the first round. */
     private static final long OPEN_MS = 1000;
     private static final long ATTACH_MS = 2000;
+
+    /** Wait for DNS before the replacement of a stream, for which a session may have 250 ms. */
+    private static final long LOOKUP_MS = 30;
 
     private static final long PAUSE_MS_FIRST = 100;
 
@@ -37,9 +42,12 @@ final class Carriers implements SessionStream.Listener {
         /** A stream has become the current one. {@code sentAt} is the time of its request. */
         void attached(JsonNode response, long sentAt);
 
-        CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax);
+        CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax);
 
         void closed(SessionStream stream, int code, String reason);
+
+        /** No stream is left, and every address has failed. */
+        void unreachable(String causes);
     }
 
     private record Failure(int code, String reason) { }
@@ -55,16 +63,20 @@ final class Carriers implements SessionStream.Listener {
     private final Set<SessionStream> open = new LinkedHashSet<>();
     /** Failed attempts since the last attachment. */
     private final Map<Endpoint, Failure> failures = new LinkedHashMap<>();
+    /** Endpoints that this round has not tried yet. */
+    private final Queue<Endpoint> untried = new ArrayDeque<>();
 
+    /** Endpoints of the latest round. */
+    private List<Endpoint> turn = List.of();
+    private Endpoint lastTried;
     private SessionStream current;
     private SessionStream candidate;
     private boolean isAttaching;
     private boolean isWanted;
     private boolean isClosed;
-    /** Index of the next address. A random start spreads processes over the gateways. */
-    private int next;
-    /** Attempts since the last good sync. A carrier that attaches and then fails counts, too. */
-    private int attempts;
+    private boolean isLookingUp;
+    /** Rounds since the last good sync. A carrier that attaches and then fails counts, too. */
+    private int rounds;
 
     Carriers(Reactor reactor, Log log, Cluster cluster, long leaseMs, Owner owner) {
         this.reactor = reactor;
@@ -74,7 +86,6 @@ final class Carriers implements SessionStream.Listener {
         this.owner = owner;
         this.pause = reactor.timer();
         this.attemptTimer = reactor.timer();
-        this.next = ThreadLocalRandom.current().nextInt(cluster.endpoints.size());
     }
 
     /** Stream for requests, or null. */
@@ -85,20 +96,30 @@ final class Carriers implements SessionStream.Listener {
     /** Looks for another carrier. The current one stays in use meanwhile. */
     void seek() {
         isWanted = true;
-        if (isClosed || candidate != null || pause.isRunning()) {
+        if (isClosed || candidate != null || isLookingUp || pause.isRunning()) {
             return;
         }
 
-        int size = cluster.endpoints.size();
-        if (attempts == 0 || attempts % size != 0) {
+        if (!untried.isEmpty()) {
             attempt();
-            return;
+        } else if (rounds == 0) {
+            lookUp();
+        } else {
+            pause.start(pauseMs(), this::lookUp);
+        }
+    }
+
+    private long pauseMs() {
+        if (haveAllFailed() && failures.values().stream().allMatch(one -> KEY_REFUSALS.contains(one.code))) {
+            return KEY_PAUSE_MS;
         }
 
-        boolean isKeyRefused =
-                failures.size() == size && failures.values().stream().allMatch(one -> KEY_REFUSALS.contains(one.code));
-        int rounds = owner.mayLive() ? Math.min(attempts / size, EAGER_ROUNDS) : attempts / size;
-        pause.start(isKeyRefused ? KEY_PAUSE_MS : Attempts.backoff(PAUSE_MS_FIRST, rounds - 1), this::attempt);
+        int counted = owner.mayLive() ? Math.min(rounds, EAGER_ROUNDS) : rounds;
+        return Attempts.backoff(PAUSE_MS_FIRST, counted - 1);
+    }
+
+    private boolean haveAllFailed() {
+        return failures.keySet().containsAll(turn);
     }
 
     /**
@@ -113,7 +134,8 @@ final class Carriers implements SessionStream.Listener {
         }
 
         isWanted = false;
-        attempts = 0;
+        rounds = 0;
+        untried.clear();
         failures.clear();
         pause.stop();
 
@@ -138,22 +160,47 @@ final class Carriers implements SessionStream.Listener {
         List.copyOf(open).forEach(stream -> stream.close(0, "the registry is closed"));
     }
 
-    private void attempt() {
-        List<Endpoint> endpoints = cluster.endpoints;
-        if (attempts == 0 && current != null && endpoints.get(next) == current.endpoint) {
-            next = (next + 1) % endpoints.size();
+    private void lookUp() {
+        CompletableFuture<Void> lookup = cluster.endpoints.refresh(rounds > 0);
+        if (lookup.isDone()) {
+            beginRound();
+            return;
         }
-        attempts++;
 
-        SessionStream stream = new SessionStream(reactor, log, endpoints.get(next), this);
-        next = (next + 1) % endpoints.size();
+        if (rounds == 0 && owner.mayLive()) {
+            Threads.completeAfter(LOOKUP_MS, lookup);
+        }
+        isLookingUp = true;
+        lookup.thenRunAsync(this::beginRound, reactor::execute);
+    }
+
+    private void beginRound() {
+        isLookingUp = false;
+        if (isClosed || !isWanted) {
+            return;
+        }
+
+        turn = cluster.endpoints.forStream(lastTried);
+        if (rounds == 0 && current != null && turn.get(0) == current.endpoint) {
+            Collections.rotate(turn, -1);
+        }
+
+        rounds++;
+        untried.addAll(turn);
+        failures.keySet().retainAll(turn);
+        attempt();
+    }
+
+    private void attempt() {
+        lastTried = untried.remove();
+        SessionStream stream = new SessionStream(reactor, log, lastTried, this);
         candidate = stream;
         isAttaching = false;
         open.add(stream);
 
         long withinMs = attemptTimeoutMs(OPEN_MS);
         try {
-            stream.open(cluster.http, withinMs);
+            stream.open(withinMs);
         } finally {
             // The time starts here, because the first opening loads many classes.
             attemptTimer.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
@@ -162,7 +209,7 @@ final class Carriers implements SessionStream.Listener {
 
     /** Time that doubles with each round. Otherwise a slow cluster would finish no attempt. */
     private long attemptTimeoutMs(long ms) {
-        int round = Math.max(0, attempts - 1) / cluster.endpoints.size();
+        int round = Math.max(0, rounds - 1);
         return Math.min(ms << Math.min(round, Integer.SIZE), leaseMs);
     }
 
@@ -200,8 +247,8 @@ final class Carriers implements SessionStream.Listener {
     }
 
     @Override
-    public CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax) {
-        return owner.handleRequest(type, body, payload, bytesMax);
+    public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax) {
+        return owner.handleRequest(frame, payload, bytesMax);
     }
 
     @Override
@@ -243,13 +290,21 @@ final class Carriers implements SessionStream.Listener {
     /** Logs when every address has failed, and again only for other kinds of refusal. */
     private void failed(Endpoint endpoint, Failure failure) {
         failures.put(endpoint, failure);
-        if (cluster.endpoints.stream().allMatch(failures::containsKey)) {
-            String causes = failures.entrySet().stream().map(one -> one.getKey() + ": " + one.getValue().reason)
-                    .collect(Collectors.joining("; "));
-            int lasting =
-                    failures.values().stream().mapToInt(Failure::code).filter(code -> code / 100 == 4).min().orElse(0);
-            log.lastingFault("attach " + lasting,
-                    "no gateway takes the session, and the registry keeps trying: " + causes);
+        if (failure.code == 0) {
+            cluster.endpoints.avoid(endpoint);
+        }
+        if (!haveAllFailed()) {
+            return;
+        }
+
+        String causes = failures.entrySet().stream().map(one -> one.getKey() + ": " + one.getValue().reason)
+                .collect(Collectors.joining("; "));
+        int lasting =
+                failures.values().stream().mapToInt(Failure::code).filter(code -> code / 100 == 4).min().orElse(0);
+        log.lastingFault("attach " + lasting, "no gateway takes the session, and the registry keeps trying: " + causes);
+
+        if (current() == null) {
+            owner.unreachable(causes);
         }
     }
 }

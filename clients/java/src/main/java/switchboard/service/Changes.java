@@ -59,6 +59,10 @@ final class Changes {
         unsent.remove(subject);
     }
 
+    int count() {
+        return unsent.size() + taken.size();
+    }
+
     boolean isEmpty() {
         return unsent.isEmpty() && taken.isEmpty();
     }

@@ -3,63 +3,51 @@ package switchboard.service;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.net.ConnectException;
 import java.net.URI;
-import java.net.http.HttpClient;
+import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.channels.UnresolvedAddressException;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.Collections;
-import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
 /** HTTP APIs of one cluster, and single requests to them. */
 final class Cluster {
+    private static final HttpResponse.BodyHandler<String> TEXT = HttpResponse.BodyHandlers.ofString();
+
     /** Request. The body and the key may be null. {@code changes}: it can have an effect. */
     record Request(String method, String path, String body, String idempotencyKey, boolean changes) { }
 
-    final List<Endpoint> endpoints;
-    final HttpClient http;
+    final Endpoints endpoints;
     final long deadlineMs;
     final long pushDeadlineMs;
     final long attemptMs;
 
-    /** Index of the endpoint for the next request. It stays until that endpoint fails. */
-    private final AtomicInteger preferred = new AtomicInteger();
-    private final Set<Consumer<String>> open = ConcurrentHashMap.newKeySet();
+    /** Actions that end the open requests and watches. */
+    private final Set<Runnable> closers = ConcurrentHashMap.newKeySet();
     private volatile boolean isClosed;
 
     Cluster(ClusterSettings<?> settings) {
-        endpoints = settings.apis.stream().map(api -> Endpoint.of(api, settings.key, settings.app)).toList();
+        endpoints = new Endpoints(settings);
         deadlineMs = settings.deadlineMs;
         pushDeadlineMs = settings.pushDeadlineMs;
         attemptMs = settings.attemptMs;
+    }
 
-        HttpClient.Builder builder = HttpClient.newBuilder()
-                .version(HttpClient.Version.HTTP_1_1)
-                .connectTimeout(Duration.ofMillis(attemptMs));
-        if (settings.sslContext != null) {
-            builder.sslContext(settings.sslContext);
+    /** Runs an action at the close, or at once after it. The action may run twice. */
+    void addCloser(Runnable closer) {
+        closers.add(closer);
+        if (isClosed) {
+            closer.run();
         }
-        http = builder.build();
     }
 
-    /** All endpoints, from the preferred one on. */
-    List<Endpoint> inTurn() {
-        List<Endpoint> turn = new ArrayList<>(endpoints);
-        Collections.rotate(turn, -preferred.get());
-        return turn;
-    }
-
-    /** Sends the next request to another process than this one. */
-    void avoid(Endpoint endpoint) {
-        preferred.updateAndGet(index -> endpoints.get(index) == endpoint ? (index + 1) % endpoints.size() : index);
+    void removeCloser(Runnable closer) {
+        closers.remove(closer);
     }
 
     boolean isClosed() {
@@ -68,7 +56,8 @@ final class Cluster {
 
     void close() {
         isClosed = true;
-        open.forEach(fail -> fail.accept("the client was closed"));
+        closers.forEach(Runnable::run);
+        endpoints.close();
     }
 
     /**
@@ -76,6 +65,11 @@ final class Cluster {
      * cancelling it closes the connection.
      */
     CompletableFuture<JsonNode> send(Endpoint endpoint, Request request, long withinMs) {
+        return send(endpoint, request, withinMs, null);
+    }
+
+    /** The same. Unless {@code lines} is null, it gets the body of a success, without a limit. */
+    CompletableFuture<JsonNode> send(Endpoint endpoint, Request request, long withinMs, Lines lines) {
         CompletableFuture<JsonNode> result = new CompletableFuture<>();
         SingleUseBody body = request.body == null ? null : new SingleUseBody(request.body);
         Consumer<String> fail = why -> {
@@ -85,20 +79,23 @@ final class Cluster {
             result.completeExceptionally(new SwitchboardException(code, why));
         };
 
-        open.add(fail);
-        result.whenComplete((answer, error) -> open.remove(fail));
-        if (isClosed) {
-            fail.accept("the client was closed");
+        Runnable closer = () -> fail.accept("the client was closed");
+        addCloser(closer);
+        result.whenComplete((answer, error) -> removeCloser(closer));
+        if (result.isDone()) {
             return result;
         }
 
-        CompletableFuture<HttpResponse<String>> exchange =
-                http.sendAsync(build(endpoint, request, body), HttpResponse.BodyHandlers.ofString());
+        HttpRequest built = build(endpoint.api, request, body, lines != null);
+        HttpResponse.BodyHandler<String> reader =
+                head -> lines != null && head.statusCode() == 200 ? lines : TEXT.apply(head);
+        CompletableFuture<HttpResponse<String>> exchange = endpoint.exchange(http -> http.sendAsync(built, reader));
+
         // The timeout of a request would not cover the body of its response.
         Future<?> timer = Threads.after(withinMs, () -> fail.accept("no response within " + withinMs + " ms"));
         exchange.thenAccept(response -> read(response, request.changes, result)).exceptionally(error -> {
             // Without a body, only this error shows that the request has not left.
-            if (body == null && unwrap(error) instanceof ConnectException) {
+            if (body == null && isUnconnected(unwrap(error))) {
                 result.completeExceptionally(
                         new SwitchboardException(SwitchboardException.UNAVAILABLE, describe(error)));
             } else {
@@ -116,9 +113,17 @@ final class Cluster {
         return result;
     }
 
-    private static HttpRequest build(Endpoint endpoint, Request request, SingleUseBody body) {
-        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(endpoint.url() + request.path));
-        endpoint.headers().forEach(builder::header);
+    private static boolean isUnconnected(Throwable error) {
+        return error instanceof ConnectException || error instanceof HttpConnectTimeoutException
+                || Tunnel.isRefusal(error);
+    }
+
+    private static HttpRequest build(Api api, Request request, SingleUseBody body, boolean wantsLines) {
+        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(api.url() + request.path));
+        api.headers().forEach(builder::header);
+        if (wantsLines) {
+            builder.header("Accept", "application/x-ndjson");
+        }
         if (request.idempotencyKey != null) {
             builder.header("Idempotency-Key", request.idempotencyKey);
         }
@@ -161,10 +166,10 @@ final class Cluster {
             }
         }
 
-        if (error.getMessage() != null) {
+        if (error.getMessage() != null && !Tunnel.isRefusal(error)) {
             return error.getMessage();
         }
-        return error instanceof ConnectException
+        return isUnconnected(error)
                 ? "the connection is refused, or the host is unreachable"
                 : error.toString();
     }

@@ -23,6 +23,8 @@ public abstract class ClusterSettings<B> {
     long attemptMs = 4000;
 
     ClusterSettings(String... apis) {
+        Jackson.require();
+
         this.apis = Arrays.stream(apis).flatMap(list -> Arrays.stream(list == null ? new String[0] : list.split(",")))
                 .map(String::strip).filter(api -> !api.isEmpty()).toList();
         if (this.apis.isEmpty()) {

@@ -45,8 +45,8 @@ final class Deliveries {
     }
 
     /** {@code payload} is that of a binary frame, or null. */
-    CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, int bytesMax) {
-        Message message = messageOf(body, payload);
+    CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, Trace trace, int bytesMax) {
+        Message message = messageOf(body, payload, trace);
         return switch (body.path("kind").asText()) {
             case "connections" -> push(body, message, Writes.Context.of(body, message), bytesMax);
             case "topic", "topics", "all" -> broadcast(body, message, Writes.Context.of(body, message));
@@ -67,7 +67,7 @@ final class Deliveries {
         return CompletableFuture.completedFuture(Json.object());
     }
 
-    private static Message messageOf(JsonNode body, byte[] payload) {
+    private static Message messageOf(JsonNode body, byte[] payload, Trace trace) {
         byte[] bytes =
                 body.hasNonNull("data_b64") ? Base64.getDecoder().decode(body.get("data_b64").asText()) : payload;
 
@@ -76,7 +76,7 @@ final class Deliveries {
                 from.isObject() ? new Message.Publisher(Json.text(from, "user"), Json.text(from, "connection")) : null;
 
         String json = bytes == null ? body.path("data").asText("null") : null;
-        return new Message(Json.text(body, "event"), null, publisher, json, bytes);
+        return new Message(Json.text(body, "event"), null, publisher, json, bytes, trace);
     }
 
     private void tellMissed(JsonNode notice) {
@@ -156,7 +156,10 @@ final class Deliveries {
                 }
             };
 
-            if (onMessage == null || !messages.offer(pass, message.size())) {
+            if (onMessage == null) {
+                receipt.complete(Receipt.SLOW);
+            } else if (!messages.offer(pass, message.size())) {
+                sockets.droppedWrites.increment();
                 receipt.complete(Receipt.SLOW);
             }
             return receipt;

@@ -1,55 +1,73 @@
 package switchboard.service;
 
-import java.net.URI;
-import java.nio.charset.StandardCharsets;
-import java.util.Base64;
-import java.util.HashMap;
-import java.util.Locale;
-import java.util.Map;
+import java.io.UncheckedIOException;
+import java.lang.ref.Cleaner;
+import java.net.ConnectException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.http.HttpClient;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import java.util.function.Supplier;
 
-/** HTTP API of one process: its URL without credentials, and the headers of each request. */
-record Endpoint(String url, Map<String, String> headers) {
-    static Endpoint of(String address, String key, String app) {
-        URI uri = parse(address);
+/** One address of an API, with the HTTP client that dials it. */
+final class Endpoint {
+    final Api api;
 
-        Map<String, String> headers = new HashMap<>();
-        if (uri.getUserInfo() != null) {
-            byte[] credentials = uri.getUserInfo().getBytes(StandardCharsets.UTF_8);
-            headers.put("Authorization", "Basic " + Base64.getEncoder().encodeToString(credentials));
-        }
-        if (key != null && headers.containsKey("Authorization")) {
-            headers.put("X-API-Key", key);
-        } else if (key != null) {
-            headers.put("Authorization", "Bearer " + key);
-        }
-        if (app != null) {
-            headers.put("Switchboard-App", app);
-        }
+    private final String label;
+    private final Supplier<HttpClient> newClient;
+    /** Null if the HTTP client finds the address itself. */
+    private final Route route;
+    private HttpClient http;
 
-        String origin = uri.getScheme().toLowerCase(Locale.ROOT) + "://" + uri.getHost()
-                + (uri.getPort() < 0 ? "" : ":" + uri.getPort());
-        return new Endpoint(origin + uri.getRawPath().replaceAll("/+$", ""), Map.copyOf(headers));
+    /** Holder that starts the thread of the cleaner only in a program with routes. */
+    private static final class Cleanup {
+        static final Cleaner CLEANER = Cleaner.create();
     }
 
-    /** The error leaves the address out, which may have a password. */
-    private static URI parse(String address) {
+    /** Endpoint at the first address that the JVM has for the host. */
+    Endpoint(Api api, HttpClient shared) {
+        this.api = api;
+        this.label = api.url();
+        this.route = null;
+        this.newClient = () -> shared;
+    }
+
+    Endpoint(Api api, InetAddress address, HttpClient.Builder settings) {
+        this.api = api;
+        this.label = api.url() + " at " + address.getHostAddress();
+        this.route = new Route(new InetSocketAddress(address, api.port()));
+        this.newClient = settings.proxy(route)::build;
+
+        // Requests may still use an address that its name has lost.
+        Cleanup.CLEANER.register(this, route::close);
+    }
+
+    /** Starts an exchange. A lack of sockets fails the future as a refused connection does. */
+    <T> CompletableFuture<T> exchange(Function<HttpClient, CompletableFuture<T>> start) {
         try {
-            URI uri = URI.create(address);
-            if (uri.getHost() != null && uri.getPort() <= 0xFFFF && address.matches("(?i)https?://.*")) {
-                return uri;
-            }
-        } catch (IllegalArgumentException malformed) {
-            // Reported below.
+            return start.apply(http());
+        } catch (UncheckedIOException error) {
+            return CompletableFuture.failedFuture(new ConnectException(error.getCause().getMessage()));
         }
-        throw new IllegalArgumentException("apis: each is a URL with http:// or https:// and a valid host name");
     }
 
-    URI stream() {
-        return URI.create("ws" + url.substring("http".length()) + "/v1/sessions:stream");
+    void close() {
+        if (route != null) {
+            route.close();
+        }
+    }
+
+    /** Each client has a thread, so an address gets one at its first use. */
+    private synchronized HttpClient http() {
+        if (http == null) {
+            http = newClient.get();
+        }
+        return http;
     }
 
     @Override
     public String toString() {
-        return url;
+        return label;
     }
 }

@@ -2,7 +2,6 @@ package switchboard.service;
 
 import java.time.Duration;
 import java.util.Map;
-import java.util.StringJoiner;
 import java.util.TreeMap;
 
 /** Consistency of lookups, and of the lookup inside a push. Immutable. */
@@ -43,8 +42,6 @@ public final class Freshness {
     }
 
     String query() {
-        StringJoiner query = new StringJoiner("&", "?", "").setEmptyValue("");
-        parameters.forEach((name, value) -> query.add(name + "=" + Names.segment(value)));
-        return query.toString();
+        return Names.query(parameters);
     }
 }

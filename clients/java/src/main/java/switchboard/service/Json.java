@@ -125,6 +125,14 @@ final class Json {
         return envelope;
     }
 
+    /** Field that every response of Switchboard has. */
+    static JsonNode required(JsonNode object, String name) {
+        if (!object.has(name)) {
+            throw new IllegalArgumentException("a response lacks the field " + name);
+        }
+        return object.get(name);
+    }
+
     /** Text of a field, or null. */
     static String text(JsonNode object, String name) {
         return object.path(name).textValue();

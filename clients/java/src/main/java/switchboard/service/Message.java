@@ -13,16 +13,18 @@ public final class Message {
     private final Publisher from;
     private final String json;
     private final byte[] bytes;
+    private final Trace trace;
 
     /** Verified sender of a message that a client has published. */
     public record Publisher(String user, String connection) { }
 
-    Message(String event, String topic, Publisher from, String json, byte[] bytes) {
+    Message(String event, String topic, Publisher from, String json, byte[] bytes, Trace trace) {
         this.event = event;
         this.topic = topic;
         this.from = from;
         this.json = json;
         this.bytes = bytes;
+        this.trace = trace;
     }
 
     /** Name of the message, or null. */
@@ -38,6 +40,11 @@ public final class Message {
     /** Sender of a message that a client has published, or null for a push of a service. */
     public Publisher from() {
         return from;
+    }
+
+    /** Trace context of the push, or null. */
+    public Trace trace() {
+        return trace;
     }
 
     /** Whether the payload is in {@link #bytes}. */
@@ -64,7 +71,7 @@ public final class Message {
     }
 
     Message under(String name) {
-        return new Message(event, name, from, json, bytes);
+        return new Message(event, name, from, json, bytes, trace);
     }
 
     int size() {

@@ -60,7 +60,7 @@ public record MessageRule(String name, List<String> topics, List<String> users, 
     }
 
     static MessageRule of(JsonNode body) {
-        return new MessageRule(body.required("name").asText(), Json.texts(body.path("topics")),
+        return new MessageRule(Json.required(body, "name").asText(), Json.texts(body.path("topics")),
                 Json.texts(body.path("users")), body.path("count").asLong(),
                 Duration.ofSeconds(body.path("age_s").asLong()), body.path("bytes").asLong());
     }

@@ -5,6 +5,8 @@ import java.nio.CharBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.HexFormat;
+import java.util.Map;
+import java.util.StringJoiner;
 
 /** Checks and encodings of the names and times in requests. */
 final class Names {
@@ -79,6 +81,12 @@ final class Names {
             }
         }
         return encoded.toString();
+    }
+
+    static String query(Map<String, String> parameters) {
+        StringJoiner query = new StringJoiner("&", "?", "").setEmptyValue("");
+        parameters.forEach((name, value) -> query.add(name + "=" + segment(value)));
+        return query.toString();
     }
 
     private static boolean isSurrogate(int point) {

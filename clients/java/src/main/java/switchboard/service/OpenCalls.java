@@ -36,7 +36,7 @@ final class OpenCalls {
     }
 
     /** Passes a call to its client. Cancelling the future gives the call up. */
-    CompletableFuture<ObjectNode> pass(JsonNode call, int bytesMax) {
+    CompletableFuture<ObjectNode> pass(JsonNode call, Trace trace, int bytesMax) {
         Registration socket = sockets.find(call.path("connection").asText());
         if (socket == null || !sockets.serves(socket)) {
             return CompletableFuture.completedFuture(status(socket == null ? "gone" : "fenced"));
@@ -52,7 +52,7 @@ final class OpenCalls {
         long timeoutMs = call.path("timeout_ms").asLong();
         IncomingCall incoming = new IncomingCall(Json.text(call, "id"), Json.text(call, "event"),
                 call.path("data").asText("null"), Duration.ofMillis(timeoutMs), call.path("granted").asLong(),
-                open.aborted.minimalCompletionStage());
+                open.aborted.minimalCompletionStage(), trace);
 
         open.begin(timeoutMs);
         if (!sockets.enqueue(socket, () -> open.run(client, incoming), incoming.json().length())) {

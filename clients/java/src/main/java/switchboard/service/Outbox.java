@@ -8,6 +8,7 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 
 /** Pushes of the process: in order, bounded, and sent again after a change of the carrier. */
 final class Outbox {
@@ -122,6 +123,19 @@ final class Outbox {
             openBytes = 0;
             flush();
         }
+    }
+
+    /** Number of the pushes without a result. */
+    int count() {
+        return waiting.size() + (int) unsettled().count();
+    }
+
+    long bytes() {
+        return waitingBytes + unsettled().mapToLong(push -> push.bytes).sum();
+    }
+
+    private Stream<Outgoing> unsettled() {
+        return open.stream().filter(push -> !push.result.isDone());
     }
 
     /** Completes when all present pushes have their results. */

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicBoolean;
 
@@ -12,7 +13,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
  * with the methods of the {@link Client}, so your own writes need no lock.
  */
 public final class Registration implements Executor {
-    final Sockets sockets;
+    final Registry registry;
     final long serial;
     final String user;
     final RegisterOptions options;
@@ -33,8 +34,9 @@ public final class Registration implements Executor {
     volatile String connection;
     volatile Owner owner;
 
-    Registration(Sockets sockets, long serial, String user, RegisterOptions options, Client client, SerialQueue queue) {
-        this.sockets = sockets;
+    Registration(Registry registry, long serial, String user, RegisterOptions options, Client client,
+            SerialQueue queue) {
+        this.registry = registry;
         this.serial = serial;
         this.user = user;
         this.options = options;
@@ -63,10 +65,35 @@ public final class Registration implements Executor {
         return Optional.ofNullable(owner);
     }
 
+    /** Waits until this process may serve the socket. See {@link Registry#mayServe}. */
+    public CompletableFuture<Boolean> mayServe() {
+        return registry.mayServe(this);
+    }
+
+    /** Waits until the directory has the socket. See {@link Registry#registered}. */
+    public CompletableFuture<Boolean> registered() {
+        return registry.registered(this);
+    }
+
+    /** Subscribes the socket to a topic. See {@link Registry#join}. */
+    public CompletableFuture<Boolean> join(String topic) {
+        return registry.join(this, topic);
+    }
+
+    /** Ends a subscription. Can be repeated. */
+    public void leave(String topic) {
+        registry.leave(this, topic);
+    }
+
+    /** Unregisters the closed socket, which also leaves its topics. Can be repeated. */
+    public void unregister() {
+        registry.unregister(this);
+    }
+
     /** Queues a task. If the queue is full, the task is dropped and the socket is closed. */
     @Override
     public void execute(Runnable task) {
-        sockets.enqueue(this, task, 0);
+        registry.enqueue(this, task);
     }
 
     /** Name of the device, or an empty text. */

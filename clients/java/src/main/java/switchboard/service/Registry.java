@@ -17,8 +17,6 @@ import java.util.function.Predicate;
  * pool of the library, so your code can block in them without holding up the session.
  */
 public final class Registry implements Sender, AutoCloseable {
-    private static final RegisterOptions MULTI = RegisterOptions.of(Policy.multi());
-
     private final Cluster cluster;
     private final Session session;
 
@@ -32,6 +30,8 @@ public final class Registry implements Sender, AutoCloseable {
         Long reattachMs;
         int callsMax = 10_000;
         Runnable onDrain = () -> { };
+        Consumer<SwitchboardException> onClusterLost = error -> { };
+        Runnable onClusterRegained = () -> { };
         Consumer<Message> onMessage;
         private String name;
 
@@ -83,6 +83,21 @@ public final class Registry implements Sender, AutoCloseable {
         /** Action when an operator drains this process. It should close all sockets with 1012. */
         public Builder onDrain(Runnable action) {
             onDrain = Objects.requireNonNull(action, "onDrain");
+            return this;
+        }
+
+        /**
+         * Listener for the loss of the cluster: the stream has ended and every address has failed,
+         * or the lease has lapsed. The registry keeps trying.
+         */
+        public Builder onClusterLost(Consumer<SwitchboardException> listener) {
+            onClusterLost = Objects.requireNonNull(listener, "onClusterLost");
+            return this;
+        }
+
+        /** Action at the end of each such loss. The two alternate, and run one at a time. */
+        public Builder onClusterRegained(Runnable action) {
+            onClusterRegained = Objects.requireNonNull(action, "onClusterRegained");
             return this;
         }
 
@@ -140,6 +155,13 @@ public final class Registry implements Sender, AutoCloseable {
         return session.sockets.session();
     }
 
+    /** State and counters. This method asks no other process, and does not start the registry. */
+    public Status status() {
+        synchronized (session.reactor) {
+            return session.status();
+        }
+    }
+
     /** Whether an operator drains this process, which then should accept no clients. */
     public boolean isDraining() {
         return session.isDraining();
@@ -147,7 +169,7 @@ public final class Registry implements Sender, AutoCloseable {
 
     /** Registers the user of a new socket, with up to 16 connections for that user. */
     public Registration register(String user, Client client) {
-        return register(user, client, MULTI);
+        return register(user, client, RegisterOptions.of(Policy.multi()));
     }
 
     /**
@@ -166,7 +188,7 @@ public final class Registry implements Sender, AutoCloseable {
             if (!session.start()) {
                 throw new IllegalStateException("the registry is closed");
             }
-            return session.sockets.register(user, client, options);
+            return session.sockets.register(this, user, client, options);
         }
     }
 
@@ -253,6 +275,10 @@ public final class Registry implements Sender, AutoCloseable {
         ended.join();
     }
 
+    void enqueue(Registration registration, Runnable task) {
+        session.sockets.enqueue(registration, task, 0);
+    }
+
     private CompletableFuture<Boolean> until(Registration registration, Predicate<Registration> holds) {
         synchronized (session.reactor) {
             CompletableFuture<Boolean> result = session.sockets.until(own(registration), future -> {
@@ -266,7 +292,7 @@ public final class Registry implements Sender, AutoCloseable {
     }
 
     private Registration own(Registration registration) {
-        if (registration.sockets != session.sockets) {
+        if (registration.registry != this) {
             throw new IllegalArgumentException("registration: it belongs to another registry");
         }
         return registration;

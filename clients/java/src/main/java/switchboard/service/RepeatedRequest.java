@@ -50,7 +50,7 @@ final class RepeatedRequest<T> extends Attempts<T> {
             return;
         }
 
-        cluster.avoid(endpoint);
+        cluster.endpoints.avoid(endpoint);
         lost |= error.code().equals(SwitchboardException.UNKNOWN);
         retryAfterMs = Math.max(retryAfterMs, error.retryAfter().toMillis());
     }

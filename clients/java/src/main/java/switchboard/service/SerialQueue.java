@@ -18,6 +18,7 @@ final class SerialQueue {
     private final Queue<Task> tasks = new ArrayDeque<>(2);
     private final Consumer<Throwable> onFailure;
     private long bytes;
+    private int payloads;
     private boolean isRunning;
 
     SerialQueue(Consumer<Throwable> onFailure) {
@@ -32,6 +33,7 @@ final class SerialQueue {
 
         tasks.add(new Task(action, size));
         bytes += size;
+        payloads += Integer.signum(size);
         if (!isRunning) {
             isRunning = true;
             Threads.callback(this::run);
@@ -39,11 +41,17 @@ final class SerialQueue {
         return true;
     }
 
+    /** Number of the tasks with a payload that have not started. */
+    synchronized int payloads() {
+        return payloads;
+    }
+
     private synchronized Task next() {
         Task task = tasks.poll();
         isRunning = task != null;
         if (task != null) {
             bytes -= task.bytes;
+            payloads -= Integer.signum(task.bytes);
         }
         return task;
     }

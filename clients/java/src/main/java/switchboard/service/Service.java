@@ -3,6 +3,7 @@ package switchboard.service;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -89,7 +90,7 @@ public final class Service implements Sender, AutoCloseable {
 
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(), (answer, lost) -> {
             Map<String, PushResult> results = new LinkedHashMap<>();
-            answer.required("results")
+            Json.required(answer, "results")
                     .forEach(one -> results.put(Json.text(one, "user"), ofUser(one, answer, key, lost)));
             return results;
         }, error -> {
@@ -112,7 +113,7 @@ public final class Service implements Sender, AutoCloseable {
 
         long waitMs = items.stream().mapToLong(item -> item.push.timeoutMs()).max().orElse(0);
         return new RepeatedRequest<>(cluster, post("/v1/push:batch", body, key), cluster.pushDeadlineMs, waitMs,
-                (answer, lost) -> Json.list(answer.required("results"), one -> ofItem(one, answer, key, lost)),
+                (answer, lost) -> Json.list(Json.required(answer, "results"), one -> ofItem(one, answer, key, lost)),
                 error -> Collections.nCopies(bodies.size(), unsent(error, key))).start();
     }
 
@@ -153,7 +154,7 @@ public final class Service implements Sender, AutoCloseable {
     /** Counts the subscribers of a topic. */
     public CompletableFuture<Topic> topic(String topic) {
         return read("/v1/topics/" + Names.segment(topic) + freshness.query(), null,
-                body -> new Topic(topic, body.required("connections").asLong(), Json.texts(body.path("gateways")),
+                body -> new Topic(topic, Json.required(body, "connections").asLong(), Json.texts(body.path("gateways")),
                         body.path("at_least").asBoolean(), body.path("revision").asLong()));
     }
 
@@ -161,6 +162,30 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<Topic.Members> members(String topic) {
         String path = "/v1/topics/" + Names.segment(topic) + "/members";
         return members(path, freshness.with("limit", PAGE), new ArrayList<>(), new LinkedHashSet<>());
+    }
+
+    /** Starts a watch of every change after the completion of the future. */
+    public CompletableFuture<Watch> watch() {
+        return watch(WatchOptions.defaults());
+    }
+
+    /** Starts a watch with filters, or after a mark. It connects when you first read it. */
+    public CompletableFuture<Watch> watch(WatchOptions options) {
+        if (options.mark() != null) {
+            return CompletableFuture.completedFuture(new Watch(cluster, options));
+        }
+        return user(options.visibleUser()).thenApply(user -> new Watch(cluster, options.after(user.revision())));
+    }
+
+    /** Closes all connections of a user with 4003. The tokens of the user stay valid. */
+    public CompletableFuture<Disconnect.Result> disconnect(String user) {
+        return disconnect(user, Disconnect.defaults());
+    }
+
+    /** Closes connections of a user, and waits until they are gone. */
+    public CompletableFuture<Disconnect.Result> disconnect(String user, Disconnect options) {
+        String path = "/v1/users/" + Names.segment(user) + "/disconnect";
+        return change("POST", path, options.fields, options.timeoutMs, Disconnect.Result::of);
     }
 
     /** Invalidates the tokens that a user has got so far, and closes their connections. */
@@ -175,7 +200,7 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<Logout> logout(String user, Instant issuedBefore, Instant until) {
         ObjectNode body = Json.object().put("issued_before", Objects.toString(issuedBefore, null))
                 .put("until", Objects.toString(until, null));
-        return change("POST", "/v1/users/" + Names.segment(user) + "/logout", body, Logout::of);
+        return change("POST", "/v1/users/" + Names.segment(user) + "/logout", body, 0, Logout::of);
     }
 
     /** Closes the connections of a user, and refuses new ones. Replaces an earlier ban. */
@@ -185,8 +210,16 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Bans a user until a time, with a text for the client. Each of the two can be null. */
     public CompletableFuture<Ban.Result> ban(String user, Instant until, String reason) {
+        return ban(user, until, reason, null);
+    }
+
+    /** The same, with a wait of up to 60 s until the connections are gone. Null means 2 s. */
+    public CompletableFuture<Ban.Result> ban(String user, Instant until, String reason, Duration timeout) {
         ObjectNode body = Json.object().put("until", Objects.toString(until, null)).put("reason", reason);
-        return change("PUT", "/v1/bans/" + Names.segment(user), body, Ban.Result::of);
+        if (timeout != null) {
+            body.put("timeout_ms", Disconnect.checkedTimeoutMs(timeout));
+        }
+        return change("PUT", "/v1/bans/" + Names.segment(user), body, body.path("timeout_ms").asLong(), Ban.Result::of);
     }
 
     /** Lifts a ban. The result is false if the user was not banned. */
@@ -206,7 +239,7 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Replaces the whole rule with this name, and returns the rule with all its limits. */
     public CompletableFuture<MessageRule> setMessageRule(MessageRule rule) {
-        return change("PUT", "/v1/message-rules/" + Names.segment(rule.name()), rule.body(), MessageRule::of);
+        return change("PUT", "/v1/message-rules/" + Names.segment(rule.name()), rule.body(), 0, MessageRule::of);
     }
 
     /** Deletes a rule. The result is false if there was none with this name. */
@@ -217,10 +250,10 @@ public final class Service implements Sender, AutoCloseable {
     /** Lists the message rules in the order of their names. */
     public CompletableFuture<List<MessageRule>> messageRules() {
         return read("/v1/message-rules" + freshness.query(), null,
-                body -> Json.list(body.required("rules"), MessageRule::of));
+                body -> Json.list(Json.required(body, "rules"), MessageRule::of));
     }
 
-    /** Ends all open requests, also those of the views of this service. */
+    /** Ends all open requests and watches, also those of the views of this service. */
     @Override
     public void close() {
         cluster.close();
@@ -229,7 +262,7 @@ public final class Service implements Sender, AutoCloseable {
     private CompletableFuture<Topic.Members> members(String path, Freshness query, List<Topic.Member> members,
             Set<String> unknown) {
         return read(path + query.query(), null, page -> page).thenCompose(page -> {
-            page.required("members").forEach(
+            Json.required(page, "members").forEach(
                     one -> members.add(new Topic.Member(Json.text(one, "user"), Json.text(one, "connection"))));
             unknown.addAll(Json.texts(page.path("unknown")));
 
@@ -242,7 +275,7 @@ public final class Service implements Sender, AutoCloseable {
 
     private CompletableFuture<List<Ban>> bans(Freshness query, List<Ban> bans) {
         return read("/v1/bans" + query.query(), null, page -> page).thenCompose(page -> {
-            bans.addAll(Json.list(page.required("bans"), Ban::of));
+            bans.addAll(Json.list(Json.required(page, "bans"), Ban::of));
 
             String cursor = Json.text(page, "next_cursor");
             return cursor == null
@@ -251,10 +284,11 @@ public final class Service implements Sender, AutoCloseable {
         });
     }
 
-    private <T> CompletableFuture<T> change(String method, String path, JsonNode body, Function<JsonNode, T> convert) {
+    private <T> CompletableFuture<T> change(String method, String path, JsonNode body, long waitMs,
+            Function<JsonNode, T> convert) {
         Cluster.Request request = new Cluster.Request(method, path, Json.write(body), null, true);
-        return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> convert.apply(answer),
-                RepeatedRequest::rethrow).start();
+        return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, waitMs,
+                (answer, lost) -> convert.apply(answer), RepeatedRequest::rethrow).start();
     }
 
     private CompletableFuture<Boolean> remove(String path) {

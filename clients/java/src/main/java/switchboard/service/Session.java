@@ -43,6 +43,8 @@ final class Session implements Carriers.Owner {
     private final Deliveries deliveries;
     private final OpenCalls calls;
     private final Queries queries;
+    private final Health health;
+    private final Reactor.Timer leaseEnd;
     private final Reactor.Timer nextSync;
     private final Reactor.Timer lateSync;
     private final Reactor.Timer outage;
@@ -56,6 +58,7 @@ final class Session implements Carriers.Owner {
     private boolean isIdle;
     private String lastFault = "no response";
     private long attachments;
+    private long reconnects;
     private long renewedAt;
     private long revision;
     private volatile boolean isDraining;
@@ -81,7 +84,9 @@ final class Session implements Carriers.Owner {
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
         calls = new OpenCalls(reactor, sockets, settings.callsMax);
         queries = new Queries(reactor, sockets, topics, () -> revision);
+        health = new Health(settings, log);
 
+        leaseEnd = reactor.timer();
         nextSync = reactor.timer();
         lateSync = reactor.timer();
         outage = reactor.timer();
@@ -104,6 +109,42 @@ final class Session implements Carriers.Owner {
         return isDraining;
     }
 
+    Status status() {
+        // After a pause of the process, the timer may be late.
+        checkLease();
+
+        SessionStream stream = carriers.current();
+        return new Status(health.state(), health.state() == Status.State.CONNECTED, sockets.session(),
+                stream == null ? null : stream.gateway(), health.error(), sockets.count(), changes.count(),
+                outbox.count(), outbox.bytes(), sockets.queuedWrites(), reconnects, sockets.droppedWrites.sum());
+    }
+
+    private void checkLease() {
+        if (health.state() == Status.State.CONNECTED && !sockets.hasLease()) {
+            health.lost("the lease has lapsed: " + lastFault);
+        }
+    }
+
+    private void extendLease(long until) {
+        checkLease();
+        sockets.serveUntil(until);
+
+        if (sockets.hasLease() && state == State.RUNNING) {
+            health.connected();
+            leaseEnd.start(until - Threads.now(), this::checkLease);
+        }
+    }
+
+    private void loseLease(String cause) {
+        sockets.serveUntil(Long.MIN_VALUE);
+        health.lost(cause);
+    }
+
+    @Override
+    public void unreachable(String causes) {
+        health.lost("no gateway takes the session: " + causes);
+    }
+
     private void forget(Registration socket) {
         topics.leaveAll(socket);
         calls.disconnect(socket);
@@ -119,7 +160,7 @@ final class Session implements Carriers.Owner {
         // A carrier refuses the fields of later versions. The JDK hides the own end of a WebSocket.
         if (stream.version() >= 2) {
             body.put("kinds", true);
-            body.put("socket", stream.endpoint.stream().getAuthority()).put("reattach_ms", reattachMs);
+            body.put("socket", stream.endpoint.api.stream().getAuthority()).put("reattach_ms", reattachMs);
         }
         return body;
     }
@@ -131,6 +172,10 @@ final class Session implements Carriers.Owner {
 
     @Override
     public void attached(JsonNode response, long sentAt) {
+        if (sockets.session() != null) {
+            reconnects++;
+        }
+
         String id = response.path("session").asText();
         if (!id.equals(sockets.session())) {
             restart(id);
@@ -220,7 +265,7 @@ final class Session implements Carriers.Owner {
         sockets.answered();
         revision = response.path("revision").asLong(revision);
         response.path("requests").forEach(sockets::release);
-        sockets.serveUntil(sentAt + response.path("serve_ms").asLong());
+        extendLease(sentAt + response.path("serve_ms").asLong());
 
         boolean wasDraining = isDraining;
         isDraining = response.path("draining").asBoolean();
@@ -256,7 +301,7 @@ final class Session implements Carriers.Owner {
         }
 
         if (status == 410) {
-            sockets.serveUntil(Long.MIN_VALUE);
+            loseLease(lastFault);
         }
         stream.isFenced |= status == 410 || status == 412;
 
@@ -279,24 +324,27 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax) {
-        return switch (type) {
-            case "deliver" -> deliver(body.has("kind") ? body : LegacyDeliveries.withKind(body), payload, bytesMax);
+    public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax) {
+        JsonNode body = frame.path("body");
+        return switch (frame.path("type").asText()) {
+            case "deliver" -> deliver(body, payload, Trace.of(frame), bytesMax);
             case "query" -> queries.answer(body, bytesMax);
             default -> CompletableFuture.completedFuture(Json.object());
         };
     }
 
-    private CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, int bytesMax) {
+    private CompletableFuture<ObjectNode> deliver(JsonNode delivery, byte[] payload, Trace trace, int bytesMax) {
+        JsonNode body = delivery.has("kind") ? delivery : LegacyDeliveries.withKind(delivery);
         boolean isCall = body.path("kind").asText().equals("call");
-        return isCall ? calls.pass(body, bytesMax) : deliveries.deliver(body, payload, bytesMax);
+        return isCall ? calls.pass(body, trace, bytesMax) : deliveries.deliver(body, payload, trace, bytesMax);
     }
 
     @Override
     public void closed(SessionStream stream, int code, String reason) {
         if (code == CODE_KEY_REVOKED) {
-            sockets.serveUntil(Long.MIN_VALUE);
-            log.lastingFault("key", "the cluster has ended the session: " + reason);
+            String cause = "the cluster has ended the session: " + reason;
+            loseLease(cause);
+            log.lastingFault("key", cause);
         }
 
         if (stream == syncing) {
@@ -318,6 +366,7 @@ final class Session implements Carriers.Owner {
     CompletableFuture<Void> close() {
         if (state == State.NEW || state == State.RUNNING) {
             state = State.CLOSING;
+            health.close();
             sockets.all().forEach(sockets::unregister);
             outage.stop();
             ready.completeExceptionally(new IllegalStateException("the registry is closed"));
@@ -356,7 +405,7 @@ final class Session implements Carriers.Owner {
     }
 
     private void finish() {
-        List.of(closing, nextSync, lateSync).forEach(Reactor.Timer::stop);
+        List.of(closing, leaseEnd, nextSync, lateSync).forEach(Reactor.Timer::stop);
         carriers.close();
         cluster.close();
         ended.complete(null);

@@ -2,7 +2,6 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.net.http.HttpClient;
 import java.net.http.WebSocket;
 import java.net.http.WebSocketHandshakeException;
 import java.time.Duration;
@@ -36,7 +35,7 @@ final class SessionStream {
         void helloReceived(SessionStream stream);
 
         /** Result of a delivery or a query. The stream cancels it if the sender gives up. */
-        CompletableFuture<ObjectNode> handleRequest(String type, JsonNode body, byte[] payload, int bytesMax);
+        CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax);
 
         /** The carrier has asked for a move, or is silent. */
         void needsReplacement(SessionStream stream);
@@ -65,6 +64,7 @@ final class SessionStream {
     private final Map<Long, CompletableFuture<ObjectNode>> unanswered = new HashMap<>();
     private FrameWriter writer;
     private Limits limits;
+    private String gateway;
     private int version;
     private long requestId;
     private long read;
@@ -81,12 +81,15 @@ final class SessionStream {
         this.ack = reactor.timer();
     }
 
-    void open(HttpClient http, long withinMs) {
-        WebSocket.Builder builder =
-                http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs + HANDSHAKE_GRACE_MS));
-        endpoint.headers().forEach(builder::header);
+    void open(long withinMs) {
+        CompletableFuture<WebSocket> opening = endpoint.exchange(http -> {
+            WebSocket.Builder builder =
+                    http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs + HANDSHAKE_GRACE_MS));
+            endpoint.api.headers().forEach(builder::header);
+            return builder.buildAsync(endpoint.api.stream(), frames);
+        });
 
-        builder.buildAsync(endpoint.stream(), frames).exceptionally(error -> {
+        opening.exceptionally(error -> {
             reactor.execute(() -> refused(Cluster.unwrap(error)));
             return null;
         });
@@ -109,6 +112,11 @@ final class SessionStream {
 
     Limits limits() {
         return limits;
+    }
+
+    /** Name of the carrier. */
+    String gateway() {
+        return gateway;
     }
 
     /** Version of the protocol that the carrier speaks. */
@@ -153,8 +161,7 @@ final class SessionStream {
     private void handle(JsonNode frame, byte[] payload) {
         isSilent = false;
 
-        String type = frame.path("type").asText();
-        switch (type) {
+        switch (frame.path("type").asText()) {
             case "hello" -> greet(frame);
             case "response" -> {
                 Responder responder = requests.remove(frame.path("re").asLong());
@@ -175,7 +182,7 @@ final class SessionStream {
             case "cutover" -> listener.cutOver(this);
             default -> {
                 if (frame.has("seq") && limits != null) {
-                    answer(frame.get("seq").asLong(), type, frame.path("body"), payload);
+                    answer(frame.get("seq").asLong(), frame, payload);
                 }
             }
         }
@@ -183,6 +190,7 @@ final class SessionStream {
 
     private void greet(JsonNode hello) {
         if (limits == null) {
+            gateway = Json.text(hello, "carrier");
             version = hello.path("version").asInt(1);
             limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
                     hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
@@ -202,14 +210,14 @@ final class SessionStream {
         }
     }
 
-    private void answer(long seq, String type, JsonNode body, byte[] payload) {
+    private void answer(long seq, JsonNode frame, byte[] payload) {
         read = seq;
         if (!ack.isRunning()) {
             ack.start(ACK_MS, this::acknowledge);
         }
 
         CompletableFuture<ObjectNode> result =
-                listener.handleRequest(type, body, payload, limits.frameBytesMax - ENVELOPE_BYTES);
+                listener.handleRequest(frame, payload, limits.frameBytesMax - ENVELOPE_BYTES);
         unanswered.put(seq, result);
         result.whenComplete((answer, cancellation) -> {
             unanswered.remove(seq);

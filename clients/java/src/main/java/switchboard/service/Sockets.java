@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
 
@@ -29,6 +30,9 @@ final class Sockets {
 
     /** Check that completes a future and returns true, or returns false to go on waiting. */
     private record Waiter(CompletableFuture<Boolean> future, Predicate<CompletableFuture<Boolean>> settles) { }
+
+    /** Deliveries that found a full queue, or no lease. Needs no lock. */
+    final LongAdder droppedWrites = new LongAdder();
 
     private final Reactor reactor;
     private final Log log;
@@ -54,8 +58,9 @@ final class Sockets {
         this.onClosed = onClosed;
     }
 
-    Registration register(String user, Client client, RegisterOptions options) {
-        Registration socket = new Registration(this, ++serial, user, options, client, new SerialQueue(this::report));
+    Registration register(Registry registry, String user, Client client, RegisterOptions options) {
+        SerialQueue queue = new SerialQueue(this::report);
+        Registration socket = new Registration(registry, ++serial, user, options, client, queue);
         open.put(socket.serial, socket);
         announce(socket);
         return socket;
@@ -158,6 +163,14 @@ final class Sockets {
         return pending.stream().limit(Changes.BATCH_MAX).toList();
     }
 
+    int count() {
+        return open.size();
+    }
+
+    long queuedWrites() {
+        return open.values().stream().mapToLong(socket -> socket.queue.payloads()).sum();
+    }
+
     List<Registration> all() {
         return new ArrayList<>(open.values());
     }
@@ -185,6 +198,10 @@ final class Sockets {
         serveUntil = time;
     }
 
+    boolean hasLease() {
+        return Threads.now() < serveUntil;
+    }
+
     /** Notes a response of the cluster. */
     void answered() {
         takeovers.answered();
@@ -205,7 +222,7 @@ final class Sockets {
 
     /** The lease is read first: a new session withdraws all grants before it sets its lease. */
     boolean isRegistered(Registration socket) {
-        return Threads.now() < serveUntil && socket.isGranted;
+        return hasLease() && socket.isGranted;
     }
 
     /** Whether the application may confirm the socket now. A true result is remembered. */
@@ -233,6 +250,10 @@ final class Sockets {
      * its notice with that grant.
      */
     void skip(Registration socket) {
+        if (socket.isOpen) {
+            droppedWrites.increment();
+        }
+
         if (serves(socket)) {
             tellMissed(socket);
         } else if (socket.isOpen && socket.isGranted) {
@@ -296,8 +317,9 @@ final class Sockets {
             return true;
         }
 
+        droppedWrites.increment();
         log.event("slow", "a socket of the user " + socket.user + " is closed, because its queue of writes is full");
-        reactor.execute(() -> evict(socket, CODE_SLOW, "slow"));
+        reactor.execute(() -> evict(socket, CODE_SLOW, "slow_consumer"));
         return false;
     }
 

@@ -55,6 +55,12 @@ final class Threads {
         return TIMER.schedule(task, ms, TimeUnit.MILLISECONDS);
     }
 
+    /** Ends a wait after this time at the latest. Its stages must not call the application. */
+    static void completeAfter(long ms, CompletableFuture<Void> wait) {
+        Future<?> timer = after(ms, () -> wait.complete(null));
+        wait.thenRun(() -> timer.cancel(false));
+    }
+
     /** Runs a task that may call the application. */
     static void callback(Runnable task) {
         POOL.execute(() -> {

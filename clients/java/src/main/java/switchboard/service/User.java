@@ -12,7 +12,7 @@ import java.util.List;
 public record User(String user, boolean online, List<Connection> connections, Instant lastSeen, long revision) {
     static User of(String user, JsonNode body, long revision) {
         String lastSeen = Json.text(body, "last_seen");
-        return new User(user, body.required("online").asBoolean(),
+        return new User(user, Json.required(body, "online").asBoolean(),
                 Json.list(body.path("connections"), one -> Connection.of(one, user)),
                 lastSeen == null ? null : Instant.parse(lastSeen), revision);
     }

@@ -1,0 +1,41 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.time.Instant;
+
+/**
+ * Change in the directory, or a gap. Fields that its type lacks are null or 0.
+ *
+ * @param type kind of the change, such as {@code user.online}, or {@code compacted} for a gap
+ * @param mark position from which another watch can continue
+ * @param n position in the revision
+ * @param oldestRevision end of a gap
+ */
+public record WatchEvent(String type, String mark, long revision, long n, Instant at, String user, String connection,
+        String gateway, long epoch, long granted, String device, String reason, String topic, JsonNode meta,
+        long metaVersion, long oldestRevision) {
+    private static final String COMPACTED = "compacted";
+
+    /** Whether changes are missing, so that you have to read the current state again. */
+    public boolean isCompacted() {
+        return type.equals(COMPACTED);
+    }
+
+    static WatchEvent of(JsonNode line) {
+        String revision = Json.required(line, "revision").asText();
+        String position = line.has("n") ? revision + "." + line.get("n").asText() : revision;
+        return of(Json.required(line, "type").asText(), line.path("mark").asText(position), line);
+    }
+
+    static WatchEvent gap(long oldestRevision) {
+        return of(COMPACTED, Long.toString(oldestRevision), Json.object().put("oldest_revision", oldestRevision));
+    }
+
+    private static WatchEvent of(String type, String mark, JsonNode line) {
+        return new WatchEvent(type, mark, line.path("revision").asLong(), line.path("n").asLong(),
+                Json.time(line, "at"), Json.text(line, "user"), Json.text(line, "connection"),
+                Json.text(line, "gateway"), line.path("epoch").asLong(), line.path("granted").asLong(),
+                Json.text(line, "device"), Json.text(line, "reason"), Json.text(line, "topic"), line.get("meta"),
+                line.path("meta_version").asLong(), line.path("oldest_revision").asLong());
+    }
+}

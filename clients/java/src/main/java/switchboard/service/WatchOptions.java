@@ -1,0 +1,77 @@
+package switchboard.service;
+
+import java.time.Duration;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeMap;
+
+/** Start and filters of a {@link Watch}. Immutable: each option returns a copy. */
+public final class WatchOptions {
+    private static final String AFTER = "from_revision";
+    private static final long OFFLINE_AFTER_MS_MAX = 300_000;
+
+    private final Map<String, String> parameters;
+
+    private WatchOptions(Map<String, String> parameters) {
+        this.parameters = parameters;
+    }
+
+    /** All changes from now on. */
+    public static WatchOptions defaults() {
+        return new WatchOptions(Map.of());
+    }
+
+    /** Starts after this mark. Null and an empty text mean now. */
+    public WatchOptions after(String mark) {
+        return with(AFTER, mark);
+    }
+
+    /** Starts after this revision, such as that of a lookup. */
+    public WatchOptions after(long revision) {
+        return after(Long.toString(revision));
+    }
+
+    /** Only events of these types, such as {@code user.online}. None means all. */
+    public WatchOptions types(String... types) {
+        return with("types", String.join(",", types));
+    }
+
+    /** Only events of this user. */
+    public WatchOptions user(String user) {
+        return with("user", Names.checked("user", user, 1, Names.USER_BYTES_MAX));
+    }
+
+    /** Only events of users whose ID starts with this text. */
+    public WatchOptions prefix(String prefix) {
+        return with("prefix", Objects.requireNonNull(prefix, "prefix"));
+    }
+
+    /** Grace period for {@code user.offline}, up to 5 minutes. */
+    public WatchOptions offlineAfter(Duration time) {
+        return with("offline_after_ms", Long.toString(Names.millis("offlineAfter", time, 0, OFFLINE_AFTER_MS_MAX)));
+    }
+
+    /** Mark of the start, or null. */
+    String mark() {
+        return parameters.get(AFTER);
+    }
+
+    /** Name of a user that a key with patterns may look up, if it may have this watch. */
+    String visibleUser() {
+        return parameters.getOrDefault("user", parameters.getOrDefault("prefix", "-"));
+    }
+
+    String query() {
+        return Names.query(parameters);
+    }
+
+    private WatchOptions with(String name, String value) {
+        Map<String, String> copy = new TreeMap<>(parameters);
+        if (value == null || value.isEmpty()) {
+            copy.remove(name);
+        } else {
+            copy.put(name, value);
+        }
+        return new WatchOptions(copy);
+    }
+}
