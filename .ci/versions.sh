@@ -28,7 +28,7 @@ test_react() {
     .ci/packages clients/js
 
     head --bytes 32 /dev/urandom | base64 >"$work/secret"
-    start_cluster --gateways 2 -- --client-token-hmac-secret-file "$work/secret"
+    start_cluster --gateways 2 --client-token-hmac-secret-file "$work/secret"
     description=$(gateways '{api: "http://\(.[0].api)", urls: map("ws://\(.clients)/ws"), patienceMs: 30000}' |
         jq --arg secretFile "$work/secret" --arg browser "$(type -P chromium)" '. + $ARGS.named')
     cd "$copies/clients/js" || return
