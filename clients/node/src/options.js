@@ -49,7 +49,7 @@ export const NAMES = {
   verifier: { known: ['toleranceMs'] },
   registry: { known: [...PROCESS, ...DELIVERY, ...CALLBACKS, 'onMessage'] },
   adapter: {
-    known: [...PROCESS, ...CALLBACKS, 'user', 'targeted', 'requestsTimeout', 'onMissed'],
+    known: [...PROCESS, ...CALLBACKS, 'user', 'targeted', 'requestsTimeout', 'joinWaitMs', 'onMissed'],
     unsupported: [...DELIVERY, 'onMessage', 'parser'],
   },
   emitter: { known: [...CLUSTER, 'targeted', 'onError'], unsupported: ['parser'] },

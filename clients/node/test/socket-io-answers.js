@@ -1,8 +1,8 @@
 /** Answers between servers of Socket.IO: each goes only to its asker, and only that one takes it. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { connect, openServer } from './socket-io-testbed.js';
-import { LIMIT, PATIENCE_MS, apis, connectClient, eventually, openRegistry, openRelay } from './testbed.js';
+import { openReadyServer, openRelay, openServer } from './socket-io-testbed.js';
+import { LIMIT, PATIENCE_MS, apis, connectClient, eventually, openRegistry } from './testbed.js';
 
 /** @import { TestContext } from 'node:test' */
 
@@ -38,7 +38,7 @@ async function openFormerServer(t) {
   };
 
   await connectClient(registry, 'former', [BASE, ADDRESS]);
-  return { answer, take };
+  return { answer, take, registry };
 }
 
 /** @param {object[]} messages */
@@ -47,16 +47,6 @@ async function tellAll(...messages) {
   const items = [{ sessions_of: [BASE], event: 'socket.io', data, timeout_ms: PATIENCE_MS }];
   const response = await fetch(`${apis[0]}/v1/push:batch`, { method: 'POST', body: JSON.stringify({ items }) });
   assert.ok(response.ok, await response.text());
-}
-
-/**
- * Opens a server, and waits until it gets messages.
- * @type {typeof openServer}
- */
-async function openReadyServer(t, settings) {
-  const server = await openServer(t, settings);
-  await connect(t, server.url, { rooms: ['own'] });
-  return server;
 }
 
 /** @param {string} id */
@@ -133,6 +123,24 @@ test('an emit counts each server that it has asked once, and no other', LIMIT, a
   await former.answer(question, { data: [] }, { data: 1 }, { data: 1 }, { kind: 'ack', data: 'right' });
   await eventually(() => assert.ok(heard.includes('right')));
   assert.deepEqual(heard, [0, 1, 'right']);
+});
+
+test('an emit stops waiting for a server that ends before it has counted its clients', LIMIT, async (t) => {
+  const former = await openFormerServer(t);
+  const { io } = await openReadyServer(t);
+
+  const replies = io.timeout(PATIENCE_MS).emitWithAck('question');
+  await former.take(1);
+  await former.registry.close();
+  assert.deepEqual(await replies, []);
+});
+
+test('a list times out with the text of the Redis adapter', LIMIT, async (t) => {
+  await openFormerServer(t);
+  const { io } = await openReadyServer(t);
+
+  const message = 'timeout reached while waiting for fetchSockets response';
+  await assert.rejects(io.timeout(1).fetchSockets(), { message });
 });
 
 test('an exchange of patterns survives answers without patterns', LIMIT, async (t) => {

@@ -8,8 +8,8 @@ import { test } from 'node:test';
 import { Service, TokenSigner } from 'switchboard-service';
 import { Emitter, createAdapter } from 'switchboard-service/socket.io';
 import { WebSocket } from 'ws';
-import { connect, openServer } from './socket-io-testbed.js';
-import { LIMIT, PATIENCE_MS, apis, effort, eventually, openRelay, range, service, untilOutcome } from './testbed.js';
+import { connect, openRelay, openServer } from './socket-io-testbed.js';
+import { LIMIT, PATIENCE_MS, apis, effort, eventually, range, service, untilOutcome } from './testbed.js';
 
 /** @import { Server } from 'socket.io' */
 

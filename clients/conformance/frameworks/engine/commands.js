@@ -17,7 +17,7 @@ export function python(file, ...parameters) {
  * @param {string[]} parameters
  */
 export function node(file, ...parameters) {
-  return quoted([process.execPath, fileURLToPath(file), ...parameters]);
+  return quoted([process.env.SERVER_RUNTIME ?? process.execPath, fileURLToPath(file), ...parameters]);
 }
 
 /** @param {string[]} words */

@@ -76,7 +76,8 @@ function choose(all, names, firstSeed) {
  * @param {boolean} isQuick whether only its group is named
  * @param {number | undefined} firstSeed
  */
-function variantsOf({ variants, quickVariants, faultVariants }, { name, kind, seed, fault }, isQuick, firstSeed) {
+function variantsOf(framework, { name, kind, seed, fault }, isQuick, firstSeed) {
+  const { variants, quickVariants, faultVariants, unreleased } = framework;
   const own = Object.keys(variants);
   if (fault) return name === FAULT_OF_UPGRADE ? [own[0], 'upgrading'] : [own[0]];
   if (kind === 'fault') return faultVariants ?? [own[0]];
@@ -84,7 +85,8 @@ function variantsOf({ variants, quickVariants, faultVariants }, { name, kind, se
   // Each stage of the second tier has the time for one of these.
   const released = isQuick ? 'upgrading' : 'released';
   const isFurtherRound = seed !== undefined && seed !== firstSeed;
-  return [...((isQuick && quickVariants) || own), ...(isFurtherRound ? [] : [released])];
+  const skipsRelease = isFurtherRound || unreleased?.includes(name);
+  return [...((isQuick && quickVariants) || own), ...(skipsRelease ? [] : [released])];
 }
 
 /**

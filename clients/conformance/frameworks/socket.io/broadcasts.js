@@ -216,3 +216,20 @@ export async function emitter(fleet, transcript) {
   await stage.step('a', ({ emitter }) => emitter.in('t:y').disconnectSockets());
   await stage.step('a', ({ emitter }) => emitter.of('/chat').disconnectSockets(true));
 }
+
+/**
+ * Numbers that JSON lacks reach the parser of another server, which may have a form for them.
+ * @type {Script}
+ */
+export async function oddNumbers(fleet, transcript) {
+  const stage = await Stage.open(fleet, transcript);
+  await stage.at('b', ({ socket }) => {
+    const { data } = socket('b1');
+    socket('b1').onAnyOutgoing((event, numbers) => {
+      if (event === 'numbers') data.numbers = numbers.join();
+    });
+  });
+
+  await stage.step('a', ({ io }) => io.emit('numbers', [NaN, Infinity, -Infinity, 1]));
+  await stage.step('b', ({ socket }) => socket('b1').data.numbers);
+}

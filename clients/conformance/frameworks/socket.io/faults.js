@@ -85,6 +85,7 @@ export async function frozenOwner(fleet) {
   const options = { auth: { user: { user: fleet.name('mover'), policy: 'newest_wins' }, rooms: ['t:x'] } };
   const { socket, inbox } = await stage.connect('a3', options);
   await stage.join({ a1: ['t:y'] });
+  await stage.at('a', ({ socket, id }) => socket('a3').leave(id('a3')));
   await stage.at('a', ({ io }) => void setInterval(() => io.to('t:x').emit('tick', Date.now()), 10));
   await inbox.until('gets ticks', (messages) => messages.length > 0);
   const { process } = fleet.servers[0];

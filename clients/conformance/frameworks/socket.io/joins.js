@@ -1,5 +1,5 @@
 /** Scripts that change sockets from afar, and emits that follow a join which nobody has awaited. */
-import { PATIENCE_MS } from '../../harness/time.js';
+import { PATIENCE_MS, eventually } from '../../harness/time.js';
 import { PREFIXES, Stage } from './stage.js';
 
 /**
@@ -179,6 +179,49 @@ export async function remoteJoinAndEmit(fleet, transcript) {
     await stage.client(name).inbox.until('gets its cue', (messages) => messages.length > 0);
     await Promise.all([send(stage, `${room}-cue`), joined]);
     await stage.settle(`emit of a third server to ${room}`, 'b');
+  }
+}
+
+/**
+ * Two clients enter a new room at one signal. At least one hears of the other, and counts both.
+ * @type {Script}
+ */
+export async function joinTogether(fleet, transcript) {
+  const stage = await Stage.open(fleet, transcript);
+  /** @type {import('./stage.js').Action<[string, string]>} */
+  const prepare = ({ io, socket }, name, room) => {
+    io.once('enter', async (answer) => {
+      socket(name).join(room);
+      socket(name).to(room).emit('peer', room);
+      answer((await io.in(room).fetchSockets()).length);
+    });
+  };
+
+  for (const [room, name] of races(fleet)) {
+    await Promise.all([stage.at('a', prepare, name, room), stage.at('b', prepare, 'b1', room)]);
+    const counts = await stage.at('c', ({ io }) => io.serverSideEmitWithAck('enter'));
+    transcript.note(`most members that a server sees in ${room}`, Math.max(...counts));
+
+    const hasHeard = (/** @type {string} */ client) => stage.client(client).inbox.take().flat().includes(room);
+    await eventually(`a client hears of its peer in ${room}`, () => [name, 'b1'].some(hasHeard));
+  }
+}
+
+/** @type {Script} */
+export async function leaveAll(fleet, transcript) {
+  const stage = await Stage.open(fleet, transcript);
+  for (const prefix of PREFIXES) {
+    const rooms = [fleet.name(`${prefix}old`), fleet.name(`${prefix}new`)];
+    await stage.join({ a1: [rooms[0]], a2: [rooms[0]] });
+    await stage.at('a', ({ socket }) => {
+      for (const name of ['a1', 'a2']) /** @type {any} */ (socket(name)).leaveAll();
+    });
+    await stage.join({ a1: [rooms[1]], a2: [rooms[1]] });
+
+    for (const room of rooms) {
+      await stage.step('b', ({ io }, room) => io.to(room).emit(room), room);
+      await stage.step('b', async ({ io, names }, room) => names(await io.in(room).fetchSockets()), room);
+    }
   }
 }
 

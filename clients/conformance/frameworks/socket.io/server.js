@@ -87,6 +87,7 @@ async function switchboard() {
     ...common,
     leaseMs: Number(LEASE_MS),
     requestsTimeout: NEVER_MS,
+    joinWaitMs: NEVER_MS,
     user: (/** @type {Socket} */ socket) => socket.handshake.auth.user,
     onMissed: (/** @type {Socket} */ socket) => socket.emit('missed'),
   });

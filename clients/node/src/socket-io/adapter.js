@@ -1,5 +1,6 @@
 /** Adapter of one namespace. It works on its own sockets at once, and tells the other servers. */
-import { Adapter } from 'socket.io-adapter';
+import { Adapter } from './base.js';
+import { watchSocket } from './lifetime.js';
 import { Member, refusal } from './member.js';
 import { namespaceTopic } from './routes.js';
 
@@ -13,11 +14,17 @@ import { namespaceTopic } from './routes.js';
 /** Type of a packet with an event. */
 const EVENT_PACKET = 2;
 
+/** Room of the sockets that one broadcast leaves out. No application can name it. */
+const FENCED = /** @type {any} */ (Symbol('fenced'));
+
+/** `data` of a question for sockets that needs only their IDs. A server of 0.4.0 ignores it. */
+const ONLY_IDS = 'ids';
+
 export class SwitchboardAdapter extends Adapter {
   #hub;
   #link;
-  /** Sockets that have passed the middlewares. @type {Map<string, Member>} */
-  #members = new Map();
+  /** Sockets that have passed the middlewares. @type {WeakMap<Socket, Member>} */
+  #members = new WeakMap();
   /** Servers of the latest `broadcastWithAck`. @type {Promise<number> | undefined} */
   #askedServers;
   #isClosed = false;
@@ -32,18 +39,34 @@ export class SwitchboardAdapter extends Adapter {
     const localSockets = () => nsp.sockets.values();
     this.#link = hub.open(nsp.name, { receive: this.#receive.bind(this), localSockets });
 
+    // Sockets stay with the adapter that they have connected with.
+    if (nsp.sockets.size > 0) {
+      const line = `${nsp.sockets.size} sockets of ${nsp.name} get no broadcasts; call io.adapter before the server listens`;
+      hub.internals.log.error(new Error(line));
+    } else if (nsp.adapter instanceof SwitchboardAdapter) {
+      nsp.adapter.close();
+    }
+
     // No public hook follows all middlewares.
-    const { run } = Object.getPrototypeOf(nsp);
-    nsp.run = (/** @type {Socket} */ socket, /** @type {(error?: Error) => void} */ next) =>
-      run.call(nsp, socket, (/** @type {Error} */ error) => {
-        if (error) this.#conclude(socket, next, error);
-        else this.#admit(socket, next);
-      });
+    nsp.run = this.#runMiddlewares.bind(this);
   }
 
   /** Session of this server, for calls and pushes of its own. */
   get registry() {
     return this.#hub.registry;
+  }
+
+  /** State of the session and of the queues, for a health check. All namespaces share it. */
+  status() {
+    return this.#hub.status();
+  }
+
+  /**
+   * Waits through any outage until this namespace hears the other servers.
+   * @returns {Promise<boolean>} false if the server is closed first
+   */
+  ready() {
+    return this.#hub.ready(this.nsp.name);
   }
 
   /** @override */
@@ -59,11 +82,9 @@ export class SwitchboardAdapter extends Adapter {
    * @returns {Promise<void> | void}
    */
   addAll(id, rooms) {
-    const member = this.#members.get(id);
     // The hold of the packets begins before a listener of `join-room` can send one.
-    const joined = member?.join(rooms);
+    const joined = this.#memberOf(id)?.join(rooms);
     super.addAll(id, rooms);
-    if (rooms.has(id) && this.nsp.sockets.has(id)) member?.connect();
     return joined;
   }
 
@@ -73,7 +94,7 @@ export class SwitchboardAdapter extends Adapter {
    * @param {string} room
    */
   del(id, room) {
-    this.#members.get(id)?.leave(room);
+    this.#memberOf(id)?.leave(room);
     return super.del(id, room);
   }
 
@@ -83,8 +104,7 @@ export class SwitchboardAdapter extends Adapter {
    */
   delAll(id) {
     super.delAll(id);
-    this.#members.get(id)?.end();
-    this.#members.delete(id);
+    this.#memberOf(id)?.keepOnly(new Set());
   }
 
   /**
@@ -109,7 +129,7 @@ export class SwitchboardAdapter extends Adapter {
     const others = options.flags?.local
       ? Promise.resolve(0)
       : this.#hub.askClients(this.#route(message), message, options.flags?.timeout ?? 0, { count, ack });
-    super.broadcastWithAck(packet, this.#withoutFenced(options), count, ack);
+    this.#withoutFenced(options, (allowed) => super.broadcastWithAck(packet, allowed, count, ack));
 
     // Socket.IO asks for the number of servers next, and then waits for exactly as many counts.
     this.#askedServers = others.then((servers) => servers + 1);
@@ -133,6 +153,40 @@ export class SwitchboardAdapter extends Adapter {
 
     const answers = await this.#ask(this.#message('sockets', options), options.flags?.timeout);
     return [...(await local), ...answers.flat()];
+  }
+
+  /**
+   * IDs of the sockets on all servers, for `allSockets`.
+   * @override
+   * @param {Set<string>} rooms
+   * @returns {Promise<Set<string>>}
+   */
+  async sockets(rooms) {
+    const local = super.sockets(rooms);
+    const answers = await this.#ask(this.#message('sockets', { rooms }, ONLY_IDS));
+    return new Set([...(await local), ...answers.flat().map(({ id }) => id)]);
+  }
+
+  /**
+   * Method of the Redis adapters 6 and 7, like the next two. It rejects for an unknown socket.
+   * @param {string} id
+   * @param {string} room
+   */
+  remoteJoin(id, room) {
+    return this.#changeSocket(id, (options) => this.addSockets(options, [room]));
+  }
+
+  /**
+   * @param {string} id
+   * @param {string} room
+   */
+  remoteLeave(id, room) {
+    return this.#changeSocket(id, (options) => this.delSockets(options, [room]));
+  }
+
+  /** @param {string} id */
+  remoteDisconnect(id, close = false) {
+    return this.#changeSocket(id, (options) => this.disconnectSockets(options, close));
   }
 
   /**
@@ -192,31 +246,70 @@ export class SwitchboardAdapter extends Adapter {
   }
 
   /**
-   * Lets a socket connect when the directory has its namespace, its user and its rooms.
+   * @param {string} id
+   * @param {(options: BroadcastOptions) => void} change
+   */
+  async #changeSocket(id, change) {
+    const rooms = new Set([id]);
+    if (this.nsp.sockets.has(id)) return change({ rooms, flags: { local: true } });
+
+    // Messages keep their order, so the second answer follows the change.
+    const before = this.sockets(rooms);
+    change({ rooms });
+    const [found] = await Promise.all([before, this.sockets(rooms)]);
+    if (!found.has(id)) throw new Error(`no server has the socket ${id}`);
+  }
+
+  /**
+   * Of several sockets with one ID, the rooms belong to the one that has connected last.
+   * @param {string} id
+   */
+  #memberOf(id) {
+    return this.#members.get(this.nsp.sockets.get(id));
+  }
+
+  /**
    * @param {Socket} socket
    * @param {(error?: Error) => void} next
    */
-  async #admit(socket, next) {
+  #runMiddlewares(socket, next) {
+    /** A middleware may call its `next` twice. @type {Promise<Error | undefined> | undefined} */
+    let admission;
+
+    Object.getPrototypeOf(this.nsp).run.call(this.nsp, socket, async (/** @type {Error | undefined} */ error) => {
+      if (!error) admission ??= this.#admit(socket);
+      const refused = admission && (await admission);
+
+      // Socket.IO acts on `next` a tick later. The refusal of another socket must not get in between.
+      const conclude = () => this.#conclude(socket, next, error || refused);
+      if (admission && this.nsp.server.opts?.cleanupEmptyChildNamespaces) setImmediate(conclude);
+      else conclude();
+    });
+  }
+
+  /**
+   * Waits until the directory has the namespace, the user and the rooms of a socket.
+   * @param {Socket} socket
+   * @returns {Promise<Error | undefined>} reason for the client, if it is refused
+   */
+  async #admit(socket) {
     const hub = this.#hub;
-    const member = new Member(this.#hub, socket);
-    const abort = () => member.end();
-    socket.conn.once('close', abort);
+    const member = new Member(hub, socket);
+    const end = watchSocket(socket, { onConnect: () => member.connect(), onEnd: () => member.end() });
+    this.#members.set(socket, member);
 
     /** @type {Error | undefined} */
     let error;
     try {
       const [identity] = await Promise.all([hub.user?.(socket), this.#link.ready]);
-      this.#members.set(socket.id, member);
       if (socket.conn.readyState === 'open' && !this.#isClosed) error = await member.admit(identity);
     } catch (failure) {
       hub.internals.log.error(failure);
       error = refusal('internal');
     }
-    socket.conn.off('close', abort);
 
-    // Socket.IO acts on `next` a tick later. The refusal of another socket must not get in between.
-    if (this.nsp.server.opts?.cleanupEmptyChildNamespaces) setImmediate(() => this.#conclude(socket, next, error));
-    else this.#conclude(socket, next, error);
+    if (error) end();
+    return error;
   }
 
   /**
@@ -227,11 +320,12 @@ export class SwitchboardAdapter extends Adapter {
    * @param {Error | undefined} error
    */
   #conclude(socket, next, error) {
+    if (error || this.#isClosed) this.#members.get(socket)?.end();
     if (!this.#isClosed) return next(error);
 
-    // Socket.IO has removed the namespace with its last other socket. This creates it again.
+    // Socket.IO has removed the namespace with its last other socket, or has replaced its adapter.
     this.delAll(socket.id);
-    if (socket.conn.readyState !== 'open' || this.nsp.server._nsps.get(this.nsp.name) === this.nsp) return;
+    if (socket.conn.readyState !== 'open' || this.nsp.server._nsps.get(this.nsp.name)?.adapter === this) return;
     /** @type {any} */ (socket.client).connect(this.nsp.name, socket.handshake.auth);
   }
 
@@ -282,22 +376,30 @@ export class SwitchboardAdapter extends Adapter {
   #broadcastHere(packet, options) {
     let hasMembers = options.rooms.size === 0;
     for (const room of options.rooms) hasMembers ||= this.rooms.has(room);
-    if (hasMembers) super.broadcast(packet, this.#withoutFenced(options));
+    if (hasMembers) this.#withoutFenced(options, (allowed) => super.broadcast(packet, allowed));
   }
 
   /**
    * Leaves out the exclusive users, while another server may have taken them over.
    * @param {BroadcastOptions} options
-   * @returns {BroadcastOptions}
+   * @param {(allowed: BroadcastOptions) => void} broadcast
    */
-  #withoutFenced(options) {
-    if (this.#hub.internals.session.isFullyGranted) return options;
+  #withoutFenced(options, broadcast) {
+    if (this.#hub.internals.session.isFullyGranted) return broadcast(options);
 
-    const except = new Set(options.except);
-    /** @type {any} */ (this).apply(options, (/** @type {Socket} */ { id }) => {
-      if (this.#members.get(id)?.mayWrite() === false) except.add(id);
+    const fenced = new Set();
+    /** @type {any} */ (this).apply(options, (/** @type {Socket} */ socket) => {
+      if (this.#members.get(socket)?.mayWrite() === false) fenced.add(socket.id);
     });
-    return { ...options, except };
+    if (fenced.size === 0) return broadcast(options);
+
+    // `except` takes rooms, and a socket may have left the room of its ID.
+    this.rooms.set(FENCED, fenced);
+    try {
+      broadcast({ ...options, except: new Set(options.except).add(FENCED) });
+    } finally {
+      this.rooms.delete(FENCED);
+    }
   }
 
   /**
@@ -314,7 +416,7 @@ export class SwitchboardAdapter extends Adapter {
         const packet = { type: EVENT_PACKET, data };
         if (!message.ask) return this.#broadcastHere(packet, options);
         const ack = (/** @type {unknown} */ data) => reply({ kind: 'ack', data });
-        return super.broadcastWithAck(packet, this.#withoutFenced(options), answer, ack);
+        return this.#withoutFenced(options, (allowed) => super.broadcastWithAck(packet, allowed, answer, ack));
       }
       case 'join':
         this.#hub.routes.noteJoin(this.nsp.name, message.rooms, data);
@@ -328,6 +430,7 @@ export class SwitchboardAdapter extends Adapter {
       case 'sockets': {
         /** @type {unknown[]} */
         const sockets = [];
+        const describe = data === ONLY_IDS ? idOf : detailsOf;
         /** @type {any} */ (this).apply(options, (/** @type {Socket} */ socket) => sockets.push(describe(socket)));
         return answer(sockets);
       }
@@ -340,7 +443,12 @@ export class SwitchboardAdapter extends Adapter {
 }
 
 /** @param {Socket} socket */
-function describe({ id, handshake, rooms, data }) {
+function idOf({ id }) {
+  return { id, handshake: {} };
+}
+
+/** @param {Socket} socket */
+function detailsOf({ id, handshake, rooms, data }) {
   // The store of express-session refers to itself.
   return { id, handshake: { ...handshake, sessionStore: undefined }, rooms: [...rooms], data };
 }

@@ -68,14 +68,17 @@ export class Agreement {
     this.#apply();
   }
 
+  /** Ends the agreement, because this server no longer learns of changes. */
   close() {
     this.#isClosed = true;
     clearTimeout(this.#timer);
+    this.#apply();
   }
 
   #apply() {
     const others = [...this.#differing.values()];
-    this.#routes.agree((pattern) => this.#hasHeardAll && others.every((patterns) => patterns.includes(pattern)));
+    const isCurrent = this.#hasHeardAll && !this.#isClosed;
+    this.#routes.agree((pattern) => isCurrent && others.every((patterns) => patterns.includes(pattern)));
 
     if (this.#isClosed || (this.#hasHeardAll && others.length === 0 && this.#older.size === 0)) return;
     this.#timer ??= setTimeout(() => this.#review(), AGAIN_MS).unref();

@@ -119,6 +119,11 @@ export class EmitterOperator {
     this.#send({ kind: 'server', nsp: this.#selection.nsp, data: withoutCallback([event, ...values]) });
   }
 
+  /** Counters of the messages. An emitter has no session, and so no state. */
+  status() {
+    return this.#sender.outbox.status();
+  }
+
   /** Waits until the servers have all messages so far, or their loss is reported. */
   async flush() {
     await this.#sender.outbox.idle();

@@ -4,13 +4,12 @@
  */
 
 /**
- * @typedef {{ writeToEngine: (packets: unknown, options: unknown) => void }} Connection
- * @typedef {{ isOpen: boolean }} Gate
- * @typedef {{ packets: unknown, options: unknown }} HeldWrite
+ * @typedef {import('socket.io').Socket['conn']} Connection
+ * @typedef {Parameters<Connection['write']>} Write
  */
 
-/** @type {WeakMap<Connection, (Gate | HeldWrite)[]>} */
-const queues = new WeakMap();
+/** @type {WeakMap<Connection, HeldPackets>} */
+const byConnection = new WeakMap();
 
 /**
  * Holds the further packets of a connection, in all its namespaces.
@@ -18,32 +17,62 @@ const queues = new WeakMap();
  * @returns {() => void} releases them, up to the next hold; can be repeated
  */
 export function hold(connection) {
-  const queue = queues.get(connection) ?? intercept(connection);
-  const gate = { isOpen: false };
-  queue.push(gate);
-
-  return () => {
-    gate.isOpen = true;
-
-    const closed = queue.findIndex((item) => 'isOpen' in item && !item.isOpen);
-    const { writeToEngine } = Object.getPrototypeOf(connection);
-    for (const item of queue.splice(0, closed < 0 ? queue.length : closed)) {
-      if ('packets' in item) writeToEngine.call(connection, item.packets, item.options);
-    }
-  };
+  const held = byConnection.get(connection) ?? new HeldPackets(connection);
+  byConnection.set(connection, held);
+  return held.addGate();
 }
 
-/** @param {Connection} connection */
-function intercept(connection) {
-  /** @type {(Gate | HeldWrite)[]} */
-  const queue = [];
+/**
+ * Number of the packets that a connection has written since its first hold.
+ * @param {Connection} connection
+ */
+export function writesOf(connection) {
+  return byConnection.get(connection)?.writes ?? 0;
+}
 
-  const { writeToEngine } = connection;
-  connection.writeToEngine = (packets, options) => {
-    if (queue.length > 0) queue.push({ packets, options });
-    else writeToEngine.call(connection, packets, options);
-  };
+class HeldPackets {
+  writes = 0;
+  /** @type {({ isOpen: boolean } | Write)[]} */
+  #queue = [];
+  /** @type {(...write: Write) => void} */
+  #write;
 
-  queues.set(connection, queue);
-  return queue;
+  /** @param {Connection} connection */
+  constructor(connection) {
+    const write = connection.write.bind(connection);
+    this.#write = (data, options, callback) => {
+      this.writes++;
+      write(data, options, callback);
+    };
+
+    connection.write = (data, options, callback) => {
+      if (this.#queue.length > 0) this.#queue.push([data, options, callback]);
+      else this.#write(data, options, callback);
+      return connection;
+    };
+
+    const close = connection.close.bind(connection);
+    connection.close = (discard) => {
+      this.#flush(this.#queue.length);
+      close(discard);
+    };
+  }
+
+  addGate() {
+    const gate = { isOpen: false };
+    this.#queue.push(gate);
+
+    return () => {
+      gate.isOpen = true;
+      const closed = this.#queue.findIndex((item) => 'isOpen' in item && !item.isOpen);
+      this.#flush(closed < 0 ? this.#queue.length : closed);
+    };
+  }
+
+  /** @param {number} count */
+  #flush(count) {
+    for (const item of this.#queue.splice(0, count)) {
+      if (Array.isArray(item)) this.#write(...item);
+    }
+  }
 }

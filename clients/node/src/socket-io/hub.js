@@ -10,13 +10,15 @@ import { Reassembly } from './parts.js';
 import { Questions } from './questions.js';
 import { recordsIn } from './records.js';
 import { BASE, Routes, fieldsOf, isAddress, namespaceTopic, newAddress } from './routes.js';
+import { Shutdown, closedError } from './shutdown.js';
 
 /**
  * @import { Socket } from 'socket.io'
+ * @import { RegistryStatus } from '../registry/health.js'
  * @import { Registration } from '../registry/registration.js'
  * @import { AdapterSettings } from './index.js'
  * @import { Message } from './messages.js'
- * @import { OnReceipt, OutgoingBatch, Result } from './outbox.js'
+ * @import { OnReceipt, OutboxStatus, OutgoingBatch, Result } from './outbox.js'
  */
 
 /** Default time for the answers of other servers, as in the adapter for Redis. */
@@ -25,13 +27,14 @@ const REQUESTS_TIMEOUT_MS = 5000;
 /** Longest wait of the first sockets for the agreement on patterns. */
 const AGREEMENT_MS = 500;
 
-/** Time for the last messages at the end. */
-const CLOSE_WITHIN_MS = 2000;
+/** Default for the longest wait of a client's packets for its join. */
+const JOIN_WAIT_MS = 200;
 
 /** Most unconfirmed topics that a message names. */
 const JOINING_MAX = 32;
 
 /**
+ * @typedef {RegistryStatus & OutboxStatus} AdapterStatus
  * @typedef {(answer: Message) => void} Reply does nothing for a message that is no question
  * @typedef {object} Namespace
  * @property {(message: Message, reply: Reply) => void} receive
@@ -39,8 +42,8 @@ const JOINING_MAX = 32;
  */
 
 export class Hub {
-  /** Topics with a join in flight, and the number of such joins. @type {Map<string, number>} */
-  #joining = new Map();
+  /** Slow joins that are about to be announced. @type {Set<string>} */
+  #toAnnounce = new Set();
   /** @type {Map<string, Namespace>} */
   #namespaces = new Map();
   #address = newAddress();
@@ -54,17 +57,25 @@ export class Hub {
   #outbox;
   #agreement;
   #ready;
+  #registrySettings;
+  /** Registry that carries the messages. After the close it is one of the shutdown. */
+  #carrier;
+  /** @type {Shutdown | undefined} */
+  #shutdown;
 
   /** @param {AdapterSettings} settings */
   constructor(settings) {
-    const { user, targeted, requestsTimeout = REQUESTS_TIMEOUT_MS, onMissed, ...ofRegistry } = settings;
+    const { user, targeted, requestsTimeout = REQUESTS_TIMEOUT_MS, joinWaitMs, onMissed, ...ofRegistry } = settings;
     this.user = user;
     this.onMissed = onMissed;
     this.requestsTimeout = requestsTimeout;
+    this.joinWaitMs = joinWaitMs ?? JOIN_WAIT_MS;
     this.routes = new Routes(targeted);
 
-    this.registry = new Registry({ ...ofRegistry, onMessage: (push) => this.#receive(push) });
+    this.#registrySettings = { ...ofRegistry, onMessage: this.#receive.bind(this) };
+    this.registry = new Registry(this.#registrySettings);
     this.internals = internalsOf(this.registry);
+    this.#carrier = { registry: this.registry, ...this.internals };
 
     const send = this.#transmit.bind(this);
     const isUp = () => !this.isClosed && this.internals.session.isFullyGranted;
@@ -78,6 +89,40 @@ export class Hub {
 
   get isClosed() {
     return this.internals.session.isClosed;
+  }
+
+  get isClosing() {
+    return this.#shutdown !== undefined;
+  }
+
+  /** @returns {AdapterStatus} */
+  status() {
+    return { ...this.registry.status(), ...this.#outbox.status() };
+  }
+
+  /**
+   * Waits through any outage until the messages of a namespace find this server.
+   * @param {string} name
+   */
+  async ready(name) {
+    const { session } = this.internals;
+    const topics = [this.#address, namespaceTopic(name)];
+
+    await this.#ready;
+    return session.until(undefined, () => topics.every((topic) => session.topics.isJoined(topic)));
+  }
+
+  /** Completes the messages so far, and ends the session. Can be repeated. */
+  close() {
+    this.#agreement.close();
+    this.#questions.endExchanges(closedError());
+    this.#shutdown ??= new Shutdown(this.registry, {
+      outbox: this.#outbox,
+      questions: this.#questions,
+      timeoutMs: this.requestsTimeout,
+      reopen: () => this.#reopen(),
+    });
+    return this.#shutdown.done;
   }
 
   /**
@@ -95,7 +140,7 @@ export class Hub {
     const close = async () => {
       if (this.#namespaces.get(name) === namespace) this.#namespaces.delete(name);
       this.registry.unregister(holder);
-      if (this.#namespaces.size === 0) await this.#close();
+      if (this.#namespaces.size === 0 || this.isClosing) await this.close();
     };
     return { ready: Promise.all([this.#ready, this.join(holder, namespaceTopic(name))]), close };
   }
@@ -108,13 +153,30 @@ export class Hub {
    * @returns {Promise<boolean>} never rejects; the registry logs a refusal
    */
   async join(registration, topic) {
-    this.#joining.set(topic, (this.#joining.get(topic) ?? 0) + 1);
+    this.routes.joining.set(topic, (this.routes.joining.get(topic) ?? 0) + 1);
     const isJoined = await this.registry.join(registration, topic).catch(() => false);
 
-    const others = (this.#joining.get(topic) ?? 1) - 1;
-    if (others > 0) this.#joining.set(topic, others);
-    else this.#joining.delete(topic);
+    const others = (this.routes.joining.get(topic) ?? 1) - 1;
+    if (others > 0) this.routes.joining.set(topic, others);
+    else this.routes.joining.delete(topic);
     return isJoined;
+  }
+
+  /**
+   * Asks all servers for a detour, because the directory is slow with these topics.
+   * @param {Iterable<string>} topics
+   */
+  announce(topics) {
+    const wasEmpty = this.#toAnnounce.size === 0;
+    for (const topic of topics) {
+      if (this.routes.joining.has(topic)) this.#toAnnounce.add(topic);
+    }
+    if (!wasEmpty || this.#toAnnounce.size === 0) return;
+
+    setImmediate(() => {
+      this.#outbox.add([BASE], encode({ kind: 'joining', joining: [this.#address, ...this.#toAnnounce] }), ignore);
+      this.#toAnnounce.clear();
+    });
   }
 
   /**
@@ -124,8 +186,9 @@ export class Hub {
    * @param {OnReceipt} [onReceipt]
    */
   send(topics, message, onReceipt) {
-    if (this.#joining.size > 0) message.joining = [this.#address, ...this.#someJoining(topics)];
-    this.#outbox.add(topics, encode(message, this.#agreement.allowsRecords), onReceipt);
+    this.#shutdown?.expectMessage();
+    if (this.routes.joining.size > 0) message.joining = [this.#address, ...this.#someJoining(topics)];
+    this.#outbox.add(topics, encode(message, !this.#shutdown && this.#agreement.allowsRecords), onReceipt);
   }
 
   /**
@@ -190,30 +253,33 @@ export class Hub {
   async #start() {
     const holder = this.#holder(() => {
       this.tellMissed([...this.#namespaces.values()].flatMap((namespace) => [...namespace.localSockets()]));
-      this.#agreement.exchange();
+      if (!this.isClosing) this.#agreement.exchange();
     });
 
     this.registry.start();
     // Answers find this process only after that.
     await Promise.all([this.join(holder, BASE), this.join(this.#holder(), this.#address)]);
+    if (this.isClosing) return;
+
     this.#outbox.resume();
     if (!this.isClosed) await Promise.race([this.#agreement.exchange(), sleep(AGREEMENT_MS, 0, { ref: false })]);
   }
 
-  async #close() {
-    this.#agreement.close();
-    this.#outbox.resume();
-    await Promise.race([this.#outbox.idle(), sleep(CLOSE_WITHIN_MS, 0, { ref: false })]);
+  /** Opens a session with only the address of this server. A successor may have its name by now. */
+  #reopen() {
+    const { apis, key, app, ca, leaseMs, onMessage, onError, onRecovery } = this.#registrySettings;
+    const registry = new Registry({ apis, key, app, ca, leaseMs, onMessage, onError, onRecovery });
+    this.#carrier = { registry, ...internalsOf(registry) };
 
-    this.#outbox.drop(Infinity, closed());
-    await this.registry.close();
-    this.#outbox.close();
-    this.#outbox.reportLosses();
+    const { session } = this.#carrier;
+    registry.join(this.#holder(ignore, this.#carrier), this.#address).catch(ignore);
+    registry.start();
+    return { registry, ready: session.until(undefined, () => session.topics.isJoined(this.#address)) };
   }
 
   /** @param {() => void} [missed] */
-  #holder(missed = () => {}) {
-    return this.internals.addAnonymous('holder', { push: () => false, close() {}, missed });
+  #holder(missed = ignore, internals = this.internals) {
+    return internals.addAnonymous('holder', { push: () => false, close() {}, missed });
   }
 
   /**
@@ -221,8 +287,8 @@ export class Hub {
    * @param {readonly string[]} topics
    */
   #someJoining(topics) {
-    const some = new Set(topics.filter((topic) => this.#joining.has(topic)));
-    for (const topic of this.#joining.keys()) {
+    const some = new Set(topics.filter((topic) => this.routes.joining.has(topic)));
+    for (const topic of this.routes.joining.keys()) {
       some.add(topic);
       if (some.size >= JOINING_MAX) break;
     }
@@ -258,7 +324,7 @@ export class Hub {
       if (splitTo) fields += ',"split":true';
       const push = new EncodedPush(fields, typeof content === 'string' ? `[${content}]` : Buffer.concat(content));
 
-      const pushed = this.isClosed ? Promise.reject(closed()) : this.internals.push(push);
+      const pushed = this.#carrier.session.isClosed ? Promise.reject(closedError()) : this.#carrier.push(push);
       pushed.then(
         (result) => settle(batch, result),
         (error) => settle(batch, { outcome: 'refused', error }),
@@ -268,7 +334,7 @@ export class Hub {
 
   /** @param {string} session */
   async #isGone(session) {
-    const result = await this.registry.pushToSession(session, { event: EVENT, data: [] }).catch(() => undefined);
+    const result = await this.#carrier.registry.pushToSession(session, { event: EVENT, data: [] }).catch(() => undefined);
     return result?.outcome === 'offline';
   }
 
@@ -347,7 +413,3 @@ export class Hub {
 }
 
 function ignore() {}
-
-function closed() {
-  return new SwitchboardError('unavailable', 'the server is closed');
-}

@@ -2,7 +2,9 @@
 import { NAMES } from '../options.js';
 import { checkNames } from '../spelling.js';
 import { SwitchboardAdapter } from './adapter.js';
+import { adoptBase } from './base.js';
 import { Hub } from './hub.js';
+import { watchServer } from './lifetime.js';
 
 export { Emitter } from './emitter.js';
 export { SwitchboardAdapter };
@@ -26,6 +28,8 @@ export { SwitchboardAdapter };
  * @property {string | readonly string[]} [targeted] patterns of the rooms whose emits go only to
  *   servers with members; `*` stands for any text
  * @property {number} [requestsTimeout] time for the answers of other servers in ms; default 5,000
+ * @property {number} [joinWaitMs] longest wait of a client's packets for its join of a targeted
+ *   room; default 200
  * @property {(socket: Socket<any, any, any, any>) => unknown} [onMissed] tells a client that it may
  *   have missed emits
  */
@@ -34,6 +38,7 @@ export { SwitchboardAdapter };
  * @typedef {OwnSettings & Omit<RegistrySettings, 'deliverUrl' | 'deliverSecret' | 'deliverBatches'
  *   | 'onMessage'>} AdapterSettings
  * @typedef {import('./emitter.js').EmitterSettings} EmitterSettings
+ * @typedef {import('./hub.js').AdapterStatus} AdapterStatus
  */
 
 /**
@@ -47,16 +52,37 @@ export function createAdapter(settings) {
 
   /** @type {WeakMap<object, Hub>} */
   const hubs = new WeakMap();
-  // Socket.IO calls this function with `new`.
-  return function (nsp) {
-    let hub = hubs.get(nsp.server);
-    if (!hub) {
-      hub = new Hub(settings);
-      hubs.set(nsp.server, hub);
-      if (nsp.server.opts?.connectionStateRecovery) {
-        hub.internals.log.error(new Error('connectionStateRecovery has no effect: this adapter restores no session'));
-      }
+
+  /** @param {any} server */
+  function openHub(server) {
+    const hub = new Hub(settings);
+    if (!hubs.has(server)) watchServer(server, { onListen: () => revive(server), onClose: () => hubs.get(server)?.close() });
+    hubs.set(server, hub);
+
+    if (server.opts?.connectionStateRecovery) {
+      hub.internals.log.error(new Error('connectionStateRecovery has no effect: this adapter restores no session'));
     }
-    return new SwitchboardAdapter(nsp, hub);
-  };
+    return hub;
+  }
+
+  /**
+   * Gives new adapters to a server that listens again after its close.
+   * @param {any} server
+   */
+  function revive(server) {
+    if (hubs.get(server)?.isClosing && server.adapter() === adapterOf) server.adapter(adapterOf);
+  }
+
+  /**
+   * Socket.IO calls this function with `new`, and for the main namespace first.
+   * @param {any} nsp
+   */
+  function adapterOf(nsp) {
+    adoptBase(nsp);
+    const hub = hubs.get(nsp.server);
+    const needsHub = !hub || (hub.isClosing && nsp.name === '/');
+    return new SwitchboardAdapter(nsp, needsHub ? openHub(nsp.server) : hub);
+  }
+
+  return adapterOf;
 }

@@ -1,5 +1,6 @@
 /** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
-import { hold } from './hold.js';
+import { setLoopTimeout } from '../registry/loop-timeout.js';
+import { hold, writesOf } from './hold.js';
 import { JOIN_WITHIN_MS, roomOf } from './routes.js';
 
 /**
@@ -82,7 +83,7 @@ export class Member {
     return undefined;
   }
 
-  /** Notes that the socket connects. What came early follows the handlers of `connection`. */
+  /** Notes that the socket connects next. What came early follows the handlers of `connection`. */
   connect() {
     for (const resume of this.#early.splice(0)) resume();
 
@@ -98,6 +99,11 @@ export class Member {
       return Promise.all(first).then(() => []);
     });
     this.#holdUntil(joins);
+
+    // The rooms or the ID may have changed during the admission.
+    const { rooms } = this.#socket;
+    this.keepOnly(rooms);
+    this.join([...rooms].filter((room) => !this.#topics.has(room)));
   }
 
   /** Whether this server may write to the socket. If not, the client gets `missed` later. */
@@ -116,6 +122,8 @@ export class Member {
    * @returns {Promise<void> | undefined}
    */
   join(rooms) {
+    if (this.#hasEnded) return undefined;
+
     const hub = this.#hub;
     /** @type {Promise<boolean>[]} */
     const joins = [];
@@ -143,6 +151,13 @@ export class Member {
     // The rooms 7 and "7" share a topic.
     const twin = typeof room === 'number' ? String(room) : Number(room);
     if (this.#topics.get(twin) !== topic) this.#hub.registry.leave(this.#registration, topic);
+  }
+
+  /** @param {ReadonlySet<Room>} rooms */
+  keepOnly(rooms) {
+    for (const room of this.#topics.keys()) {
+      if (!rooms.has(room)) this.leave(room);
+    }
   }
 
   end() {
@@ -206,8 +221,8 @@ export class Member {
     const socket = this.#socket;
     const nsp = this.#socket.nsp.name;
     if (!begins) {
-      for (const [room, topic] of this.#topics) {
-        if (topics.includes(topic)) socket.leave(/** @type {string} */ (room));
+      for (const room of socket.rooms) {
+        if (topics.includes(this.#hub.routes.topicOf(nsp, room) ?? '')) socket.leave(room);
       }
       return;
     }
@@ -227,17 +242,45 @@ export class Member {
 
   /** @param {Promise<boolean[]>} joins */
   async #holdUntil(joins) {
-    const release = hold(/** @type {any} */ (this.#socket.client));
+    const release = hold(this.#socket.conn);
     const began = performance.now();
     this.#holds ??= new Set();
     this.#holds.add(release);
 
     const wasConnected = this.#socket.connected;
+    const endLimit = wasConnected && !this.#firstJoins ? this.#limitHold(release) : undefined;
     const results = await joins;
+    const hasWrittenEarly = endLimit?.();
     this.#holds.delete(release);
     release();
 
-    if (wasConnected && results.includes(true) && performance.now() - began > JOIN_WITHIN_MS) this.missed();
+    const isLate = hasWrittenEarly || performance.now() - began > JOIN_WITHIN_MS;
+    if (wasConnected && isLate && results.includes(true)) this.missed();
+  }
+
+  /**
+   * Releases the packets of a connected client after `joinWaitMs`. The other servers learn of the
+   * join before that, but an emitter does not.
+   * @param {() => void} release
+   * @returns {() => boolean} ends the limit, and tells whether a packet has overtaken the join
+   */
+  #limitHold(release) {
+    const { conn } = this.#socket;
+    const halfMs = this.#hub.joinWaitMs / 2;
+    let writesAtRelease = Infinity;
+
+    let cancel = setLoopTimeout(halfMs, () => {
+      this.#hub.announce(this.#topics.values());
+      cancel = setLoopTimeout(halfMs, () => {
+        writesAtRelease = writesOf(conn);
+        release();
+      });
+    });
+
+    return () => {
+      cancel();
+      return writesOf(conn) > writesAtRelease;
+    };
   }
 
   /**

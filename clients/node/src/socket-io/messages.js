@@ -9,20 +9,22 @@ export const EVENT = 'socket.io';
  * @typedef {string | number} Room
  * @typedef {string | number} QuestionId a number in the questions of 0.4.0
  * @typedef {[type: 'bytes' | 'date', ...path: (string | number)[]]} Special
- * @typedef {{ special: Special[], attachments: Buffer[] | undefined }} Extras
+ * @typedef {[text: string, ...path: (string | number)[]]} OddNumber NaN or an infinity
+ * @typedef {{ special: Special[], numbers?: OddNumber[], attachments: Buffer[] | undefined }} Extras
  *   With `attachments`, the JSON has the length of bytes in their place, and otherwise their base64
  */
 
 /**
  * @typedef {object} Message
  * @property {'emit' | 'join' | 'leave' | 'disconnect' | 'server' | 'sockets' | 'rooms' | 'count'
- *   | 'patterns' | 'answer' | 'ack' | 'part' | 'missed'} kind
+ *   | 'patterns' | 'answer' | 'ack' | 'part' | 'missed' | 'joining'} kind
  * @property {string} [nsp]
  * @property {Room[]} [rooms] the message concerns the sockets in one of these; none: all sockets
  * @property {Room[]} [except]
  * @property {{ volatile?: boolean, compress?: boolean }} [flags]
  * @property {any} [data]
  * @property {Special[]} [special] places in `data` of the values that JSON does not have
+ * @property {OddNumber[]} [numbers] likewise; 0.4.0 would take these for dates in `special`
  * @property {[address: string, id: QuestionId]} [ask] sender of a question, and its ID
  * @property {QuestionId} [re] ID of the question that an `answer` or an `ack` belongs to
  * @property {string} [from] session that sends `patterns`, or that got the question of an answer
@@ -41,8 +43,8 @@ export function encode(message, mayBeRecord = false) {
   /** @type {Extras} */
   const extras = { special: [], attachments: mayBeRecord ? [] : undefined };
   const hasSpecial = (message.kind === 'emit' || message.kind === 'ack') && !isPlain(message.data);
-  const plain = hasSpecial ? { ...message, data: plainCopy(message.data, [], extras), special: extras.special } : message;
-  const json = JSON.stringify(plain);
+  const data = hasSpecial ? plainCopy(message.data, [], extras) : undefined;
+  const json = JSON.stringify(hasSpecial ? { ...message, data, special: extras.special, numbers: extras.numbers } : message);
 
   const { attachments } = extras;
   return attachments && (attachments.length > 0 || json.length > PART_BYTES) ? recordOf(json, attachments) : json;
@@ -64,19 +66,29 @@ export function restore(message, attached) {
   };
 
   for (const [type, ...path] of message.special ?? []) {
-    /** @type {any} */
-    let holder = message;
-    /** @type {string | number} */
-    let key = 'data';
-    for (const next of path) {
-      if (!Object.hasOwn(holder[key], next)) throw new TypeError('a message of another server is malformed');
-      holder = holder[key];
-      key = next;
-    }
-
-    holder[key] = type === 'bytes' ? bytesFor(holder[key]) : new Date(holder[key] ?? NaN);
+    replaceAt(message, path, type === 'bytes' ? bytesFor : (time) => new Date(time ?? NaN));
   }
+  for (const [text, ...path] of message.numbers ?? []) replaceAt(message, path, () => Number(text));
   return message;
+}
+
+/**
+ * @param {Message} message
+ * @param {(string | number)[]} path in its `data`
+ * @param {(value: any) => unknown} replace
+ */
+function replaceAt(message, path, replace) {
+  /** @type {any} */
+  let holder = message;
+  /** @type {string | number} */
+  let key = 'data';
+  for (const next of path) {
+    if (!Object.hasOwn(holder[key], next)) throw new TypeError('a message of another server is malformed');
+    holder = holder[key];
+    key = next;
+  }
+
+  holder[key] = replace(holder[key]);
 }
 
 /**
@@ -100,6 +112,7 @@ export function isPatterns(data) {
 
 /** @param {any} value */
 function isPlain(value) {
+  if (typeof value === 'number') return Number.isFinite(value);
   if (typeof value !== 'object' || value === null) return true;
   if (Array.isArray(value)) return value.every(isPlain);
   if (typeof value.toJSON === 'function' || bytesOf(value)) return false;
@@ -118,6 +131,10 @@ function isPlain(value) {
 function plainCopy(original, path, extras) {
   const isOwnKind = original instanceof Date || original instanceof Buffer;
   const value = !isOwnKind && typeof original?.toJSON === 'function' ? original.toJSON() : original;
+  if (typeof value === 'number' && !Number.isFinite(value)) {
+    extras.numbers ??= [];
+    extras.numbers.push([String(value), ...path]);
+  }
   if (typeof value !== 'object' || value === null) return value;
 
   const bytes = bytesOf(value);

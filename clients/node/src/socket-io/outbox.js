@@ -52,7 +52,17 @@ const TRANSIENT = ['unavailable', 'unknown'];
  * @property {() => boolean} [isUp] whether the cluster is in reach, if the transport knows that
  */
 
+/**
+ * @typedef {object} OutboxStatus
+ * @property {number} queuedMessages messages for other servers that have no result yet. Each part
+ *   of a large message counts
+ * @property {number} queuedMessageBytes
+ * @property {number} lostMessages total of those that were reported as possibly lost
+ */
+
 export class Outbox {
+  /** @type {OutboxStatus} */
+  #counts = { queuedMessages: 0, queuedMessageBytes: 0, lostMessages: 0 };
   #transport;
   #report;
   /** @type {PushQueue<OutgoingBatch>} */
@@ -113,6 +123,15 @@ export class Outbox {
     clearInterval(this.#noticeTimer);
   }
 
+  /** @returns {OutboxStatus} */
+  status() {
+    return { ...this.#counts };
+  }
+
+  pause() {
+    this.#isPaused = true;
+  }
+
   resume() {
     this.#isPaused = false;
     this.#pump();
@@ -134,7 +153,9 @@ export class Outbox {
    */
   drop(before, error) {
     while (this.#queue.first && this.#queue.first.since < before) {
-      this.#fail(/** @type {OutgoingBatch} */ (this.#queue.shift()), error);
+      const batch = /** @type {OutgoingBatch} */ (this.#queue.shift());
+      this.#uncount(batch);
+      this.#fail(batch, error);
     }
   }
 
@@ -144,6 +165,7 @@ export class Outbox {
    * @param {SwitchboardError} error
    */
   lose(messages, error) {
+    this.#counts.lostMessages += messages;
     this.#lost = { messages: messages + (this.#lost?.messages ?? 0), error };
     if (!this.#reportTimer) this.reportLosses();
   }
@@ -168,13 +190,17 @@ export class Outbox {
    * @param {OnReceipt | undefined} onReceipt
    */
   #enqueue(topics, encoded, bytes, onReceipt) {
+    this.#counts.queuedMessages++;
+
     const { last } = this.#queue;
     if (last && !onReceipt && last.bytes + bytes < PART_BYTES && this.#extend(last, topics, encoded)) {
       this.#queue.grow(last, bytes + 1);
+      this.#counts.queuedMessageBytes += bytes + 1;
       last.messages++;
       return;
     }
 
+    this.#counts.queuedMessageBytes += bytes + OVERHEAD;
     this.#queue.push({
       topics,
       splitTo: undefined,
@@ -240,6 +266,7 @@ export class Outbox {
   /** @type {Settle} */
   #settle = (batch, result) => {
     this.#queue.complete(batch);
+    this.#uncount(batch);
 
     if ('error' in result) {
       this.#fail(batch, result.error);
@@ -268,6 +295,12 @@ export class Outbox {
       this.lose(messages, error);
     }
     onReceipt?.(error, []);
+  }
+
+  /** @param {OutgoingBatch} batch */
+  #uncount({ messages, bytes, onReceipt }) {
+    this.#counts.queuedMessages -= onReceipt ? messages + 1 : messages;
+    this.#counts.queuedMessageBytes -= bytes;
   }
 
   /**

@@ -17,6 +17,12 @@ import { fits } from './messages.js';
 /** Interval at which the directory is asked about the servers that owe an answer. */
 const CHECK_EVERY_MS = 200;
 
+/** Errors of the Redis adapter, which applications match. @type {Record<string, string>} */
+const TIMEOUT_TEXTS = {
+  sockets: 'timeout reached while waiting for fetchSockets response',
+  rooms: 'timeout reached while waiting for allRooms response',
+};
+
 /**
  * @typedef {object} Question
  * @property {Message} message
@@ -24,7 +30,7 @@ const CHECK_EVERY_MS = 200;
  * @property {OnReceipt} onReceipt
  * @property {Set<string | undefined>} [asked] sessions that may answer; unknown before the receipt
  * @property {Set<string>} [owing] sessions whose end completes their answer
- * @property {() => void} [review]
+ * @property {(gone?: string) => void} review ends the question if it is complete
  */
 
 /** @typedef {(id: string, onReceipt: OnReceipt) => void} Send */
@@ -40,6 +46,8 @@ export class Questions {
   #checked = new Set();
   /** @type {NodeJS.Timeout | undefined} */
   #checker;
+  /** @type {(() => void) | undefined} */
+  #onIdle;
 
   /**
    * @param {{ isGone: (session: string) => Promise<boolean>,
@@ -48,6 +56,29 @@ export class Questions {
   constructor({ isGone, onMalformed }) {
     this.#isGone = isGone;
     this.#onMalformed = onMalformed;
+  }
+
+  get isIdle() {
+    return this.#open.size === 0;
+  }
+
+  /**
+   * Waits for `isIdle`. Only the latest caller is woken.
+   * @returns {Promise<void>}
+   */
+  idle() {
+    if (this.isIdle) return Promise.resolve();
+    return new Promise((resolve) => (this.#onIdle = resolve));
+  }
+
+  /**
+   * Ends the exchanges of patterns, whose timers would keep a closed server alive.
+   * @param {import('../errors.js').SwitchboardError} error
+   */
+  endExchanges(error) {
+    for (const question of this.#open.values()) {
+      if (question.message.kind === 'patterns') question.onReceipt(error, []);
+    }
   }
 
   /** @param {Message} message an `answer` or an `ack`, possibly for another server */
@@ -74,7 +105,7 @@ export class Questions {
     let resolve;
     const end = (/** @type {Error | undefined} */ error) => {
       cancel();
-      this.#open.delete(id);
+      this.#remove(id);
       resolve({ answers: [...answers.values()].filter(({ absent }) => !absent), error });
     };
 
@@ -83,7 +114,7 @@ export class Questions {
       message,
       take(answer) {
         answers.set(answer.from, answer);
-        question.review?.();
+        question.review();
       },
       review() {
         for (const session of question.owing ?? []) {
@@ -100,23 +131,23 @@ export class Questions {
         }
 
         question.owing = new Set(sessions);
-        question.review?.();
-        if (question.owing.size > 0) this.#checker ??= setInterval(() => this.#check(), CHECK_EVERY_MS).unref();
+        question.review();
       },
     };
 
     const id = this.#ask(send, question);
     const cancel = setLoopTimeout(timeoutMs, () => {
       const sessions = [...(question.owing ?? [])];
-      const text = `timeout reached: only ${answers.size} responses received out of ${answers.size + (sessions.length || 1)}`;
+      const expected = answers.size + (sessions.length || 1);
+      const text = TIMEOUT_TEXTS[message.kind] ?? `timeout reached: only ${answers.size} responses received out of ${expected}`;
       end(Object.assign(new Error(text), { sessions }));
     });
     return new Promise((settle) => (resolve = settle));
   }
 
   /**
-   * Passes on the counts of clients and their acknowledgements. A server that dies is not dropped,
-   * because that would turn the loss of its clients' answers into a success.
+   * Passes on the counts of clients and their acknowledgements. A server that ends before its count
+   * has no clients. One that ends later still owes their answers, so the emit times out.
    * @param {Message} message
    * @param {Send} send
    * @param {number} timeoutMs
@@ -127,6 +158,7 @@ export class Questions {
   acknowledge(message, send, timeoutMs, { count, ack }, report) {
     /** @type {Set<string | undefined>} */
     const counted = new Set();
+    let missingAcks = 0;
     /** @type {(servers: number) => void} */
     let resolve;
 
@@ -134,21 +166,36 @@ export class Questions {
     const question = {
       message,
       take({ kind, from, data }) {
-        if (kind === 'ack') return ack(data);
-        if (counted.has(from)) return;
-        counted.add(from);
-        count(data ?? 0);
+        if (kind === 'ack') {
+          missingAcks--;
+          ack(data);
+        } else if (!counted.has(from)) {
+          counted.add(from);
+          question.owing?.delete(String(from));
+          missingAcks += data ?? 0;
+          count(data ?? 0);
+        }
+        question.review();
+      },
+      review: (gone) => {
+        if (gone) {
+          question.asked?.delete(gone);
+          count(0);
+        }
+        if (question.owing?.size === 0 && missingAcks === 0) this.#remove(id);
       },
       onReceipt(error, sessions) {
         if (error) return report(error);
         // The receipt of a repeated push can lack a server whose clients got the first one.
         question.asked = new Set([...counted, ...sessions]);
+        question.owing = new Set(sessions.filter((session) => !counted.has(session)));
         resolve(question.asked.size);
+        question.review();
       },
     };
 
     const id = this.#ask(send, question);
-    setTimeout(() => this.#open.delete(id), timeoutMs).unref();
+    setTimeout(() => this.#remove(id), timeoutMs).unref();
     return new Promise((settle) => (resolve = settle));
   }
 
@@ -160,9 +207,16 @@ export class Questions {
     const id = `${this.#idPrefix}-${++this.#ids}`;
     send(id, (error, sessions) => {
       if (this.#open.has(id)) question.onReceipt(error, sessions);
+      if (question.owing?.size) this.#checker ??= setInterval(() => this.#check(), CHECK_EVERY_MS).unref();
     });
     this.#open.set(id, question);
     return id;
+  }
+
+  /** @param {string} id */
+  #remove(id) {
+    this.#open.delete(id);
+    if (this.#onIdle && this.isIdle) this.#onIdle();
   }
 
   #check() {
@@ -181,7 +235,7 @@ export class Questions {
     this.#checked.add(session);
     if (await this.#isGone(session)) {
       for (const question of this.#open.values()) {
-        if (question.owing?.delete(session)) question.review?.();
+        if (question.owing?.delete(session)) question.review(session);
       }
     }
     this.#checked.delete(session);

@@ -24,6 +24,8 @@ const DETOUR_MS = JOIN_WITHIN_MS + 500;
 export class Routes {
   /** @type {readonly string[]} */
   patterns;
+  /** Topics with a join in flight, and the number of such joins. @type {Map<string, number>} */
+  joining = new Map();
   #targeted;
   /** Patterns that all servers have. Only those have a topic at every server with members. */
   #agreed;
@@ -68,6 +70,9 @@ export class Routes {
     if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, String(room)))) return [namespaceTopic(nsp)];
 
     let topics = rooms.map((room) => roomTopic(nsp, String(room)));
+    // Another server may be joining the same room, and then its topic has neither server yet.
+    if (this.joining.size > 0 && topics.some((topic) => this.joining.has(topic))) topics.push(namespaceTopic(nsp));
+
     if (this.#detours.size > 0) {
       this.#expire();
       topics = [...new Set(topics.flatMap((topic) => [topic, ...(this.#detours.get(topic)?.via ?? [])]))];
