@@ -138,6 +138,7 @@ async function sendAtMostOnce(cluster, send, deadline, signal) {
 
   for (let round = 0; ; round++) {
     for (const endpoint of cluster.inTurn()) {
+      const { turn } = endpoint.addresses;
       const { result, retry } = await send(endpoint).then(ofAnswer, (error) => {
         // The reason of a signal can be any error, and says nothing about this call.
         signal?.throwIfAborted();
@@ -145,7 +146,7 @@ async function sendAtMostOnce(cluster, send, deadline, signal) {
       });
 
       const isSilent = 'reason' in result && result.reason === 'no_response';
-      if (retry !== 'none' || isSilent) cluster.avoid(endpoint);
+      if (retry !== 'none' || isSilent) cluster.avoid(endpoint, turn);
       if (retry === 'none' || result.outcome !== 'not_sent') return result;
 
       refusals.add(endpoint.name, result, retry);
@@ -188,7 +189,7 @@ class Refusals {
   /** Result with the reason of a process that has responded, and the messages of all. */
   summary() {
     const all = [...this.#latest.values()];
-    const { reason, error } = /** @type {CallNotSent} */ (all.findLast((one) => one.error.status) ?? all.at(-1));
+    const { reason, error } = /** @type {CallNotSent} */ (all.filter((one) => one.error.status).at(-1) ?? all.at(-1));
     const message = [...this.#latest].map(([name, one]) => `${name}: ${one.error.message}`).join('; ');
     return notSent(reason, new SwitchboardError(error.code, message, error));
   }

@@ -1,6 +1,7 @@
 /** Requests to one process after another, until one has an answer or the deadline passes. */
 import { validateHeaderValue } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { roundOver } from './addresses.js';
 import { Endpoint } from './endpoint.js';
 import { SwitchboardError, isTransient } from './errors.js';
 import { Gatherer } from './gathering.js';
@@ -84,6 +85,7 @@ export class Cluster {
     const failures = new Failures();
     for (let round = 0; ; round++) {
       for (const endpoint of this.inTurn()) {
+        const { turn } = endpoint.addresses;
         const send = () => this.send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
         // A retry goes alone, so that the push that has failed a request can't fail the next one.
         const gatherer = item && failures.isEmpty && this.#gatherers.get(endpoint);
@@ -92,7 +94,7 @@ export class Cluster {
           const answer = await (gatherer ? gatherer.send(item, firstMs, send) : send());
           return { answer, lost: failures.lost };
         } catch (error) {
-          if (isTransient(error)) this.avoid(endpoint);
+          if (isTransient(error)) this.avoid(endpoint, turn);
           failures.add(endpoint.name, error);
         }
         if (left() <= 0) throw failures.summary();
@@ -111,17 +113,18 @@ export class Cluster {
    */
   async attempt(request) {
     const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#preferred]);
+    const { turn } = endpoint.addresses;
     try {
       return await this.send(endpoint, request, this.#attemptMs);
     } catch (error) {
-      if (isTransient(error)) this.avoid(endpoint);
+      if (isTransient(error)) this.avoid(endpoint, turn);
       throw error;
     }
   }
 
   /** Sends the next request to another process. */
   rotate() {
-    this.#preferred = (this.#preferred + 1) % this.#endpoints.length;
+    this.avoid(/** @type {Endpoint} */ (this.#endpoints[this.#preferred]));
   }
 
   /**
@@ -152,9 +155,14 @@ export class Cluster {
     return this.#deadlineMs ?? DEADLINE_MS.call;
   }
 
-  /** All endpoints, from the preferred one on. */
+  /** @returns {readonly Endpoint[]} */
+  get endpoints() {
+    return this.#endpoints;
+  }
+
+  /** Endpoints for one attempt at each address, from the preferred one on. */
   inTurn() {
-    return [...this.#endpoints.slice(this.#preferred), ...this.#endpoints.slice(0, this.#preferred)];
+    return roundOver(this.#endpoints, this.#preferred);
   }
 
   /**
@@ -169,9 +177,12 @@ export class Cluster {
   /**
    * Sends the next request to another process than this one.
    * @param {Endpoint} endpoint
+   * @param {number} [turn] of its addresses at the start of the failed attempt
    */
-  avoid(endpoint) {
-    if (this.#endpoints[this.#preferred] === endpoint) this.rotate();
+  avoid(endpoint, turn) {
+    endpoint.addresses.skip(turn);
+    if (this.#endpoints[this.#preferred] !== endpoint) return;
+    this.#preferred = (this.#preferred + 1) % this.#endpoints.length;
   }
 }
 

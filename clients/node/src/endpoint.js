@@ -5,6 +5,7 @@
 import http from 'node:http';
 import https from 'node:https';
 import { text } from 'node:stream/consumers';
+import { Addresses } from './addresses.js';
 import { SwitchboardError, errorBody, errorOf } from './errors.js';
 
 /** Lifetime of an idle connection. Reusing one that the peer has dropped loses a response. */
@@ -27,8 +28,9 @@ const SILENCE_MS = 20_000;
  * @property {AbortSignal} [signal]
  */
 
-/** HTTP API of one process, with a pool of connections. */
+/** HTTP API at one URL, with a pool of connections. */
 export class Endpoint {
+  addresses = new Addresses();
   #url;
   #prefix;
   #protocol;
@@ -45,6 +47,7 @@ export class Endpoint {
     this.#prefix = this.#url.pathname.replace(/\/$/, '');
     this.#protocol = this.#url.protocol === 'https:' ? https : http;
     this.#agent = new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS, ca });
+    separatePools(this.#agent);
     /** Address without credentials, for messages. */
     this.name = this.#url.origin;
   }
@@ -58,12 +61,19 @@ export class Endpoint {
   async send({ path, method, body, headers, changes = false, streams, onLine, connectMs, signal }, withinMs) {
     signal?.throwIfAborted();
 
-    const options = { method, headers, agent: this.#agent, path: this.#prefix + path };
+    const { lookup, pool, turn } = this.addresses;
+    const options = { method, headers, agent: this.#agent, lookup, pool, path: this.#prefix + path };
     const request = this.#protocol.request(this.#url, options);
-    const wasConnected = trackConnection(request);
+    const wasConnected = trackConnection(request, (address) => this.addresses.prefer(address, turn));
 
     let lateness = '';
-    const abort = () => request.destroy();
+    /** @type {(error: Error) => void} */
+    let fail = () => {};
+    const abort = () => {
+      request.destroy();
+      // Not every runtime reports the end of a request that has no response yet.
+      fail(new Error('aborted'));
+    };
     const giveUp = (/** @type {string} */ what, /** @type {number} */ ms) => {
       lateness = `no ${what} within ${Math.round(ms)} ms`;
       abort();
@@ -77,9 +87,10 @@ export class Endpoint {
 
     try {
       /** @type {http.IncomingMessage} */
-      const response = await new Promise((resolve, reject) =>
-        request.on('response', resolve).on('error', reject).end(body),
-      );
+      const response = await new Promise((resolve, reject) => {
+        fail = reject;
+        request.on('response', resolve).on('error', reject).end(body);
+      });
 
       if (onLine && response.statusCode === 200) return await readLines(response, onLine);
       if (!streams || response.statusCode !== 200) return await read(response, changes);
@@ -110,13 +121,24 @@ export class Endpoint {
 }
 
 /**
+ * Makes an agent reuse a connection only for requests with the same option `pool`.
+ * @param {any} agent
+ */
+function separatePools(agent) {
+  const nameOf = agent.getName.bind(agent);
+  agent.getName = (/** @type {{ pool?: string }} */ options = {}) => `${nameOf(options)}:${options.pool}`;
+}
+
+/**
  * Returns a test whether the request had a connection, and so may have reached the process.
  * @param {http.ClientRequest} request
+ * @param {(address: string | undefined) => void} onConnect runs for a new connection
  */
-function trackConnection(request) {
+function trackConnection(request, onConnect) {
   let isConnected = false;
   request.once('socket', (socket) => {
     if (socket.connecting) {
+      socket.once('connect', () => onConnect(socket.remoteAddress));
       socket.once('encrypted' in socket ? 'secureConnect' : 'connect', () => (isConnected = true));
     } else if (socket.writable && !socket.readableEnded) {
       isConnected = true;

@@ -18,6 +18,12 @@ import { optionalUserName } from './users.js';
 
 /** @typedef {(Change | Compacted) & { mark: string }} WatchEvent */
 
+/**
+ * Closes the stream of an iterator that the application has dropped between two events.
+ * @type {FinalizationRegistry<{ destroy(): unknown }>}
+ */
+const finalizer = new FinalizationRegistry((stream) => stream.destroy());
+
 /** Changes of the cluster, each once and in order. Read them with `for await`. */
 export class Watch {
   #cluster;
@@ -34,6 +40,8 @@ export class Watch {
    * @param {WatchOptions} options
    */
   constructor(cluster, mark, { types, user, prefix, offlineAfterMs, signal }) {
+    if (!AbortSignal.any) throw new Error(`a watch needs Node 20.3 or later, and this is ${process.version}`);
+
     this.#cluster = cluster;
     this.#mark = mark;
     this.#filters = { types: types?.join(','), user: optionalUserName(user), prefix, offline_after_ms: offlineAfterMs };
@@ -94,7 +102,10 @@ export class Watch {
     this.#stream = answer;
     if (signal.aborted) answer.destroy();
 
-    for await (const line of lines(answer)) {
+    const reader = lines(answer);
+    finalizer.register(reader, answer);
+
+    for await (const line of reader) {
       if (signal.aborted) return;
 
       const event = camelCased(JSON.parse(line));

@@ -40,6 +40,40 @@ test('the service reaches lists of topics, and a session', LIMIT, async (t) => {
   await untilOutcome('offline', () => service.pushToSession('s-999999999', { data: 1 }));
 });
 
+test('the JSON of a message has no trace context', LIMIT, async (t) => {
+  const { messages } = await connectClient(openRegistry(t).registry, 'traced');
+  const headers = { traceparent: `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01` };
+
+  await eventually(async () => {
+    await fetch(`${apis[0]}/v1/users/traced/push`, { method: 'POST', headers, body: '{"data":1}' });
+    assert.deepEqual(messages[0]?.trace, headers);
+  });
+
+  assert.equal(JSON.stringify(messages[0]), '{"data":1}');
+});
+
+test('events agree with the state, may throw, and end at close', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  /** @type {string[]} */
+  const states = [];
+  const note = () => {
+    states.push(registry.status().state);
+    throw new Error('fault of the application');
+  };
+  const { registry } = openRegistry(t, { apis: relay.url, onClusterLost: note, onClusterRegained: note });
+  await registry.ready();
+
+  relay.refuses = true;
+  relay.cut();
+  await eventually(() => assert.equal(states.at(-1), 'disconnected'));
+  relay.refuses = false;
+  await eventually(() => assert.equal(states.at(-1), 'connected'));
+
+  states.length = 0;
+  await registry.close();
+  assert.deepEqual([registry.status().state, registry.status().healthy, states], ['closed', false, []]);
+});
+
 test('a push with ack none waits for no write', LIMIT, async (t) => {
   const { registry } = openRegistry(t);
   await connectClient(registry, 'stuck', ['stuck'], { client: { push: () => new Promise(() => {}) } });

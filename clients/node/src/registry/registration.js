@@ -109,6 +109,14 @@ function checked(user, { device, remote, meta, policy, per, max }) {
     if (!isValid) throw new TypeError(`${name}: invalid or too long`);
   }
 
-  const names = { user: user.toWellFormed(), device: device?.toWellFormed(), remote: remote?.toWellFormed() };
+  const names = { user: wellFormed(user), device: wellFormed(device), remote: wellFormed(remote) };
   return { ...names, meta: meta ? JSON.parse(metaText) : undefined, policy, per, max };
+}
+
+/**
+ * Replaces lone surrogates, like the `toWellFormed` that Node 18 lacks.
+ * @param {string | undefined} text
+ */
+function wellFormed(text) {
+  return text?.replace(/\p{Cs}/gu, '\ufffd');
 }

@@ -9,6 +9,7 @@ import { checkPush } from '../pushes.js';
 import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
+import { closeWhenDropped } from './abandoned.js';
 import { Dispatcher } from './dispatch.js';
 import { Health } from './health.js';
 import { HttpLink } from './http-link.js';
@@ -129,6 +130,7 @@ export class Registry {
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
       this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
+      if (!isWantedWhenIdle(settings)) closeWhenDropped(this, { session, link: this.#link, log });
       return;
     }
 
@@ -395,6 +397,14 @@ export class Registry {
       return Promise.reject(error);
     }
   }
+}
+
+/**
+ * Whether a session has a use without sockets and pushes: by its name, or for a callback.
+ * @param {RegistrySettings} settings
+ */
+function isWantedWhenIdle({ gateway, onMessage, onDrain, onClusterLost, onClusterRegained }) {
+  return [gateway, onMessage, onDrain, onClusterLost, onClusterRegained].some(Boolean);
 }
 
 function defaultName() {

@@ -93,6 +93,7 @@ export class SessionStream {
   #deferredTimer;
   #deferredSince = 0;
   #quietChecks = 0;
+  #messages = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog;
 
@@ -189,6 +190,7 @@ export class SessionStream {
    */
   #receive(data, isBinary) {
     if (this.isClosed) return;
+    this.#messages++;
 
     try {
       const message = isBinary ? decodeBinary(data) : JSON.parse(data.toString());
@@ -229,10 +231,13 @@ export class SessionStream {
 
   /** Counts checks instead of time, so that a blocked event loop does not blame the carrier. */
   #watchSilence() {
-    let bytesRead = this.#tcp?.bytesRead;
+    // Bytes show life during a large message, but not every runtime counts them.
+    const progress = () => this.#messages + (this.#tcp?.bytesRead ?? 0);
+    let before = progress();
+
     this.#watchdog = setInterval(() => {
-      this.#quietChecks = bytesRead === this.#tcp?.bytesRead ? this.#quietChecks + 1 : 0;
-      bytesRead = this.#tcp?.bytesRead;
+      this.#quietChecks = before === progress() ? this.#quietChecks + 1 : 0;
+      before = progress();
       if (this.#quietChecks === SILENT_CHECKS) this.#handlers.doubt(this);
     }, this.hello.heartbeat_ms / CHECKS_PER_HEARTBEAT);
   }

@@ -2,6 +2,7 @@
  * Way to the cluster for a process without a listener: the session stream. The link renews the
  * session on its current stream, and looks for another carrier while that stream is in doubt.
  */
+import { Addresses, roundOver } from '../addresses.js';
 import { backoff } from '../cluster.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
@@ -53,11 +54,12 @@ export class StreamLink {
   #identity;
   #reattachMs;
   #options;
-  #endpoints;
+  /** Each URL with its own order of addresses, which the failures of calls do not change. */
+  #targets;
   #pushes;
   /** @type {StreamHandlers} */
   #handlers;
-  /** Index of the next address. A random start spreads the processes over the gateways. */
+  /** Index of the next URL. A random start spreads the processes over the gateways. */
   #next;
   #attachment = 0;
   #reconnects = 0;
@@ -87,8 +89,8 @@ export class StreamLink {
     this.#identity = identity;
     this.#reattachMs = reattachMs;
     this.#options = { headers: cluster.headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
-    this.#endpoints = cluster.inTurn();
-    this.#next = Math.floor(Math.random() * this.#endpoints.length);
+    this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
+    this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log);
 
     this.#handlers = {
@@ -173,10 +175,14 @@ export class StreamLink {
   async #tryAll() {
     /** @type {AttachFailure[]} */
     const failures = [];
-    while (this.#needsCarrier && failures.length < this.#endpoints.length) {
-      const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#next++ % this.#endpoints.length]);
+    for (const target of roundOver(this.#targets, this.#next)) {
+      if (!this.#needsCarrier) return;
+      const { endpoint, addresses } = target;
+      this.#next = this.#targets.indexOf(target) + 1;
+      addresses.skip();
+
       try {
-        return await this.#attach(endpoint);
+        return await this.#attach(endpoint, addresses);
       } catch (error) {
         failures.push({ endpoint: endpoint.name, error });
       }
@@ -199,13 +205,17 @@ export class StreamLink {
     return Math.max(ms, Math.min(ms * 2 ** (this.#rounds - 1), this.#identity.lease_ms));
   }
 
-  /** @param {Endpoint} endpoint */
-  async #attach(endpoint) {
+  /**
+   * @param {Endpoint} endpoint
+   * @param {Addresses} addresses
+   */
+  async #attach(endpoint, { lookup }) {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
     const { default: WebSocket } = await import('ws');
     if (!this.#needsCarrier) return;
 
-    const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), this.#options);
+    const options = { ...this.#options, lookup };
+    const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), options);
     const stream = new SessionStream(socket, this.#handlers, this.#timeoutOfRound(OPEN_MS));
     this.#streams.add(stream);
 
@@ -383,6 +393,6 @@ function summary(failures) {
   const code = failures.find(({ error }) => !isTransient(error))?.error.code ?? 'unavailable';
   const status = (/** @type {any} */ error) => (error.status ? `${error.status} ` : '');
   const reasons = failures.map(({ endpoint, error }) => `${endpoint}: ${status(error)}${describe(error)}`);
-  const message = `can't attach to any gateway in \`apis\`, and keeps trying: ${reasons.sort().join('; ')}`;
+  const message = `can't attach to any gateway in \`apis\`, and keeps trying: ${[...new Set(reasons)].sort().join('; ')}`;
   return new SwitchboardError(code, message);
 }
