@@ -5,12 +5,17 @@ import inspect
 import json
 import logging
 import os
+import ssl
+import subprocess
+import sys
 import time
 import unittest
 import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
+from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import httpx
@@ -49,6 +54,16 @@ async def eventually(condition: Callable[[], Any]) -> Any:
             return value
         assert time.monotonic() < began + PATIENCE, f"never true: {inspect.getsource(condition).strip()}"
         await pause_since(began)
+
+
+async def run_script(name: str, *arguments: str) -> str:
+    """Runs a script of this folder in a new interpreter, and returns all its output."""
+    command = sys.executable, str(Path(__file__).with_name(name)), *arguments
+    ended = await asyncio.to_thread(
+        subprocess.run, command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=PATIENCE
+    )
+    assert ended.returncode == 0, ended.stdout
+    return str(ended.stdout)
 
 
 class Recorder:
@@ -90,9 +105,14 @@ class Relay:
         self._writers: list[asyncio.StreamWriter] = []
         self.resume()
 
-    async def open(self) -> None:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        self.url = f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+    async def open(self, tls: ssl.SSLContext | None = None) -> None:
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0, ssl=tls)
+        self.port: int = self._server.sockets[0].getsockname()[1]
+        self.url = f"http://127.0.0.1:{self.port}"
+
+    @property
+    def connections(self) -> int:
+        return len(self._writers) // 2
 
     def hold(self) -> None:
         self.upward.clear()
@@ -144,6 +164,8 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         loop.slow_callback_duration = PATIENCE
         self.service = AsyncService(APIS, deadline=PATIENCE, attempt=PATIENCE)
         self.addAsyncCleanup(self.service.close)
+        # Session streams begin at the first of their gateways, where a test may have its relay.
+        self.enterContext(patch("secrets.randbelow", return_value=0))
         self._log = _Lines()
         logger = logging.getLogger("switchboard_service")
         logger.addHandler(self._log)
@@ -169,9 +191,9 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(registry.close)
         return registry
 
-    async def relay(self) -> Relay:
+    async def relay(self, tls: ssl.SSLContext | None = None) -> Relay:
         relay = Relay(APIS[0])
-        await relay.open()
+        await relay.open(tls)
         self.addCleanup(relay.close)
         return relay
 

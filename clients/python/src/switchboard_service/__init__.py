@@ -1,5 +1,6 @@
 """Switchboard for services: tokens, pushes, calls, lookups, watches, webhooks, and a registry."""
 
+from . import _versions  # noqa: F401
 from ._access import Ban, BanResult, Logout
 from ._async_service import AsyncService
 from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, Candidate

@@ -13,7 +13,7 @@ import httpx
 
 from ._encoding import Json, encode, listed, present, segment
 from ._errors import HandlerError, SwitchboardError
-from ._failover import DEADLINE, Call, Cluster, backoff
+from ._failover import DEADLINE, Call, Cluster, Round, backoff
 from ._options import ConnectionCallOptions, UserCallOptions, check
 from ._reading import UNREADABLE
 from ._users import UserId, user_segment
@@ -130,7 +130,7 @@ class ClientCall:
         deadlines = options.get("deadline"), cluster.deadline, DEADLINE
         self._end = self._wait_end + next(deadline for deadline in deadlines if deadline is not None)
 
-        self._turn = cluster.in_turn()
+        self._round = Round(cluster)
         self._rounds = 0
         self._latest: dict[str, _UnsentAttempt] = {}
         """Latest attempt at each process. None of them has reached a client."""
@@ -140,12 +140,12 @@ class ClientCall:
         rest = min(self._wait, max(0, self._wait_end - time.monotonic()))
         body = b'{"wait_ms":%d,%s' % (math.ceil(rest * 1000), self._fields)
         call = Call("POST", self._path, lambda answer, _: answer, body=body)
-        return self._turn[0].request(call, self._cluster.attempt, read=rest + self._timeout + GRACE)
+        return self._round.request(call, self._cluster.attempt, response=rest + self._timeout + GRACE)
 
     def settle(self, answer: object) -> CallResult | float:
         """Takes the answer or the `SwitchboardError` of an attempt. Returns the result of the call,
         or the pause before the next attempt. Raises the error if the request itself is refused."""
-        endpoint = self._turn.pop(0)
+        target = self._round.target
         if isinstance(answer, SwitchboardError):
             result, retry = _of_failure(answer)
         else:
@@ -153,17 +153,17 @@ class ClientCall:
             retry = "none"
 
         if retry != "none" or (isinstance(result, CallUnknown) and result.reason == "no_response"):
-            self._cluster.avoid(endpoint)
+            self._round.fail()
         if retry == "none" or not isinstance(result, CallNotSent):
             return result
 
-        self._latest[endpoint.url] = _UnsentAttempt(result, retry)
-        pause = 0.0 if self._turn else self._pause()
+        self._latest[target] = _UnsentAttempt(result, retry)
+        pause = self._pause() if self._round.is_over else 0.0
         if not time.monotonic() + pause < self._end:
             return self._summary()
 
-        if not self._turn:
-            self._turn = self._cluster.in_turn()
+        if self._round.is_over:
+            self._round = Round(self._cluster)
             self._rounds = self._rounds + 1
         return pause
 

@@ -2,6 +2,7 @@
 
 import base64
 import random
+import secrets
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -9,9 +10,12 @@ from typing import Any, Generic, TypeVar
 
 import httpx
 
+from ._addresses import Address, Attempt, host_of
+from ._connections import EXTENSION
 from ._encoding import Encoder, present
 from ._errors import SwitchboardError, is_transient
 from ._gathering import Item
+from ._processes import this_process
 
 DEADLINE = 10.0
 """Default time for all attempts of a call, in seconds."""
@@ -30,6 +34,8 @@ PAUSE_MAX = 2.0
 
 SILENCE_MAX = 20.0
 """Maximum silence of a stream, which has a line at least every 10 s."""
+
+DEFAULT_PORTS = {"http": 80, "https": 443}
 
 T = TypeVar("T")
 
@@ -54,6 +60,8 @@ class Call(Generic[T]):
     """Whether the request can have an effect."""
     streams: bool = False
     """Whether the answer is the open response instead of its JSON."""
+    is_endless: bool = False
+    """Whether the attempt ends with the head of a successful response."""
     wait: float = 0
     """Time that the request asks the cluster to wait."""
     deadline: float | None = None
@@ -68,23 +76,29 @@ class Endpoint:
 
     url: str
     headers: Mapping[str, bytes] = field(repr=False)
+    host: str
+    port: int
 
     @staticmethod
     def parse(address: str, headers: Mapping[str, bytes]) -> "Endpoint":
         url = httpx.URL(address)
-        if url.scheme not in ("http", "https"):
+        if url.scheme not in DEFAULT_PORTS:
             raise ValueError("apis: each begins with http:// or https://")
 
         if url.userinfo:
             credentials = base64.b64encode(f"{url.username}:{url.password}".encode())
             headers = {**headers, "Authorization": b"Basic " + credentials}
-        return Endpoint(str(url.copy_with(username="", password="")).rstrip("/"), headers)
 
-    def request(self, call: Call[Any], within: float, read: float | None = None) -> httpx.Request:
-        """`read` is the time for the response, if that is not the time of the other phases."""
-        timeout = httpx.Timeout(within, read=read or (SILENCE_MAX if call.streams else within))
+        plain = str(url.copy_with(username="", password="")).rstrip("/")
+        return Endpoint(
+            plain, headers, url.raw_host.decode(), DEFAULT_PORTS[url.scheme] if url.port is None else url.port
+        )
+
+    def request(self, call: Call[Any], attempt: Attempt) -> httpx.Request:
         headers = [(name.encode(), value) for name, value in {**self.headers, **call.headers}.items()]
-        extensions = {"timeout": timeout.as_dict()}
+        # The attempt limits all other waits.
+        timeout = {"read": SILENCE_MAX if call.is_endless else None}
+        extensions = {"timeout": timeout, EXTENSION: attempt}
         return httpx.Request(
             call.method, self.url + call.path, content=call.body, headers=headers, extensions=extensions
         )
@@ -122,6 +136,14 @@ class Cluster:
         """Endpoint for the next request. It stays until it fails."""
         return self._endpoints[self._preferred]
 
+    @property
+    def has_tls(self) -> bool:
+        return any(endpoint.url.startswith("https:") for endpoint in self._endpoints)
+
+    def prefer_any(self) -> None:
+        """Begins at a random process, also in workers that seed `random` alike."""
+        self._preferred = secrets.randbelow(len(self._endpoints))
+
     def in_turn(self) -> list[Endpoint]:
         first = self._preferred
         return self._endpoints[first:] + self._endpoints[:first]
@@ -130,6 +152,54 @@ class Cluster:
         """Sends the next request to another process than this one."""
         if self.preferred is endpoint:
             self._preferred = (self._preferred + 1) % len(self._endpoints)
+
+
+class Round:
+    """One attempt at each address of each endpoint. The endpoints take turns."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._turn = cluster.in_turn()
+        self._tried: dict[str, set[Address]] = {}
+        self._attempt: Attempt | None = None
+
+    @property
+    def is_over(self) -> bool:
+        return not self._turn
+
+    @property
+    def endpoint(self) -> Endpoint:
+        return self._turn[0]
+
+    @property
+    def target(self) -> str:
+        """URL of the current attempt, with the address if its name has several."""
+        attempt = self._attempt
+        if attempt and attempt.address and len(attempt.host.addresses) > 1:
+            return f"{self.endpoint.url} at {attempt.address.ip}"
+        return self.endpoint.url
+
+    def attempt(self, within: float, response: float | None = None) -> Attempt:
+        endpoint = self.endpoint
+        host = host_of(endpoint.host, endpoint.port, this_process())
+        self._attempt = Attempt(host, self._tried.setdefault(endpoint.url, set()), within, response)
+        return self._attempt
+
+    def request(self, call: Call[Any], within: float, response: float | None = None) -> httpx.Request:
+        return self.endpoint.request(call, self.attempt(within, response))
+
+    def fail(self) -> None:
+        """Ends the current attempt, and makes later requests begin elsewhere."""
+        self._cluster.avoid(self.endpoint)
+        if self._attempt:
+            self._attempt.fail()
+        self.advance()
+
+    def advance(self) -> None:
+        endpoint = self._turn.pop(0)
+        if self._attempt and self._attempt.leaves_addresses:
+            self._turn.append(endpoint)
+        self._attempt = None
 
 
 class Attempts:
@@ -147,14 +217,10 @@ class Attempts:
         self.first_within = min(deadline, cluster.attempt) + call.wait
         """Time for the first attempt."""
 
-        self._turn = cluster.in_turn()
+        self.round = Round(cluster)
         self._rounds = 0
         self._retry_after = 0.0
         self._reasons: dict[str, str] = {}
-
-    @property
-    def endpoint(self) -> Endpoint:
-        return self._turn[0]
 
     @property
     def item(self) -> Item | None:
@@ -164,26 +230,26 @@ class Attempts:
 
     def request(self) -> httpx.Request:
         within = min(self._end - time.monotonic(), self._cluster.attempt + self._call.wait)
-        return self.endpoint.request(self._call, max(within, 0.001))
+        return self.round.request(self._call, max(within, 0.001))
 
     def failed(self, error: SwitchboardError) -> float:
         """Returns the pause before the next attempt, or raises the error of the whole call."""
-        endpoint = self._turn.pop(0)
-        self._reasons[endpoint.url] = f"{endpoint.url}: {error}"
+        target = self.round.target
+        self._reasons[target] = f"{target}: {error}"
         if not is_transient(error):
             # After a lost response, not even `offline` proves that the request had no effect.
             raise self._summary() if self.lost else error
 
-        self._cluster.avoid(endpoint)
+        self.round.fail()
         self.lost |= error.code == "unknown"
         self._retry_after = max(self._retry_after, error.retry_after or 0)
 
-        pause = 0 if self._turn else max(backoff(self._rounds), self._retry_after)
+        pause = max(backoff(self._rounds), self._retry_after) if self.round.is_over else 0
         if time.monotonic() + pause >= self._end:
             raise self._summary()
 
-        if not self._turn:
-            self._turn = self._cluster.in_turn()
+        if self.round.is_over:
+            self.round = Round(self._cluster)
             self._rounds = self._rounds + 1
             self._retry_after = 0
         return pause

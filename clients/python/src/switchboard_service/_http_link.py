@@ -5,7 +5,7 @@ import time
 
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
-from ._failover import Call
+from ._failover import Call, Round
 from ._reporting import cause_of, log
 from ._session import RETRY, Session
 from ._transport import AsyncTransport
@@ -19,27 +19,42 @@ class HttpLink:
 
     async def run(self) -> None:
         """Holds the session until it is closing, and then ends it."""
-        session = self._session
-        cluster = self._transport.cluster
+        while not self._session.is_closing:
+            if await self._sync_anywhere():
+                await self._session.idle()
 
-        while not session.is_closing:
-            endpoint = cluster.preferred
+        await end_session(self._session, self._transport)
+
+    async def _sync_anywhere(self) -> bool:
+        """Tries all addresses until one has results."""
+        session = self._session
+        turn = Round(self._transport.cluster)
+        renewed_before = session.answered
+
+        while not turn.is_over and not session.is_closing:
             try:
-                await self._sync()
-                await session.idle()
+                await self._sync(turn)
+                return True
             except Exception as error:
-                session.reporter.report(cause_of(error), f"{endpoint.url}: {error}")
-                cluster.avoid(endpoint)
+                text = f"{turn.target}: {error}"
+                session.reporter.report(cause_of(error), text)
+                session.health.error = (
+                    error if isinstance(error, SwitchboardError) else SwitchboardError("unavailable", text)
+                )
+                turn.fail()
                 await asyncio.sleep(RETRY)
 
-        await end_session(session, self._transport)
+        # A response without results still renews the lease.
+        if session.health.error and session.answered == renewed_before:
+            session.health.lose(session.health.error)
+        return False
 
-    async def _sync(self) -> None:
+    async def _sync(self, turn: Round) -> None:
         request = self._session.next_request()
         body = present({**self._identity, "session": self._session.id, **request})
 
         sent = time.monotonic()
-        answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body))
+        answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body), turn)
         self._session.renew(answer, sent, request)
         self._session.note_recovery()
 

@@ -7,22 +7,23 @@ lock, because a fork copies a lock in the state that another thread has left it 
 import asyncio
 import contextlib
 import importlib
-import os
 import ssl
 import sys
 import threading
 from collections.abc import AsyncGenerator, Iterable
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Generic, NamedTuple, Self, TypeVar
 
 import httpx
 
 from ._call_connections import AsyncCallConnections, CallConnections
+from ._connections import async_connections, blocking_connections
 from ._gathering import Gatherer
+from ._processes import Process, abandon, this_process
 
 IDLE_LOOPS_MAX = 16
 """Event loops that keep their connections while they neither run nor have been closed."""
 
-LATE_IMPORTS = ("encodings.idna", "httpcore")
+LATE_IMPORTS = ("encodings.idna",)
 LATE_ASYNC_IMPORTS = ("anyio._backends._asyncio", "anyio.streams.tls", "concurrent.futures.thread")
 """Modules that the first request would import."""
 
@@ -31,44 +32,19 @@ Authorities = str | ssl.SSLContext | None
 
 T = TypeVar("T")
 
-_forks = 0
-
-_inherited: list[object] = []
-
-
-def _count_fork() -> None:
-    global _forks
-    _forks += 1
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_count_fork)
-
-Process = tuple[int, int]
-
-
-def this_process() -> Process:
-    """Identity of this process. IDs are reused, and a server in C can fork without the hooks."""
-    return os.getpid(), _forks
-
-
-def abandon(inherited: object) -> None:
-    """Keeps connections of the parent process from being closed. That would wait for locks of its
-    threads, or remove its sockets from the selector, which both processes share."""
-    _inherited.append(inherited)
-
 
 class _PerProcess(Generic[T]):
     """Value that each process makes for itself. A pickled copy has only the settings."""
 
-    def __init__(self, ca: Authorities) -> None:
+    def __init__(self, ca: Authorities, has_tls: bool = True) -> None:
         self._ca = ca
+        self._has_tls = has_tls
         self._values: dict[Process, T] = {}
         # This finds an invalid `ca` at once.
         self._own()
 
-    def __reduce__(self) -> tuple[type[Self], tuple[Authorities]]:
-        return type(self), (self._ca,)
+    def __reduce__(self) -> tuple[type[Self], tuple[Authorities, bool]]:
+        return type(self), (self._ca, self._has_tls)
 
     def __del__(self) -> None:
         self._abandon_inherited()
@@ -86,6 +62,9 @@ class _PerProcess(Generic[T]):
     def _context(self) -> ssl.SSLContext:
         if isinstance(self._ca, ssl.SSLContext):
             return self._ca
+        if self._ca is None and not self._has_tls:
+            # Loading the authorities of the system takes tens of milliseconds.
+            return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         return ssl.create_default_context(cadata=self._ca)
 
     def _abandon_inherited(self) -> None:
@@ -98,6 +77,10 @@ class Pool(NamedTuple):
     gatherer: Gatherer[threading.Event]
     calls: httpx.Client
 
+    def close(self) -> None:
+        self.client.close()
+        self.calls.close()
+
 
 class AsyncPool(NamedTuple):
     client: httpx.AsyncClient
@@ -108,10 +91,16 @@ class AsyncPool(NamedTuple):
 class Pools(_PerProcess[Pool]):
     """Blocking connections, which the threads of a process share."""
 
+    def __del__(self) -> None:
+        super().__del__()
+        for pool in self._values.values():
+            pool.close()
+
     def _make(self, tls: ssl.SSLContext) -> Pool:
         _import_now(LATE_IMPORTS)
-        calls = httpx.Client(transport=CallConnections(lambda: httpx.HTTPTransport(**_settings(tls))), trust_env=False)
-        return Pool(httpx.Client(**_settings(tls)), Gatherer(threading.Event), calls)
+        calls = httpx.Client(transport=CallConnections(lambda: blocking_connections(tls)), trust_env=False)
+        client = httpx.Client(transport=blocking_connections(tls), trust_env=False)
+        return Pool(client, Gatherer(threading.Event), calls)
 
     def current(self) -> Pool:
         return self._own()
@@ -150,8 +139,8 @@ class AsyncPools(_PerProcess[_ProcessPools]):
 
         _forget_ended(pools)
 
-        connections = httpx.AsyncHTTPTransport(**_settings(tls))
-        call_connections = AsyncCallConnections(lambda: httpx.AsyncHTTPTransport(**_settings(tls)))
+        connections = async_connections(tls)
+        call_connections = AsyncCallConnections(lambda: async_connections(tls))
         client = httpx.AsyncClient(transport=connections, trust_env=False)
         calls = httpx.AsyncClient(transport=call_connections, trust_env=False)
         pool = AsyncPool(client, Gatherer(asyncio.Event), calls)
@@ -187,9 +176,3 @@ def _import_now(names: Iterable[str]) -> None:
     for name in names:
         with contextlib.suppress(ImportError):
             importlib.import_module(name)
-
-
-def _settings(tls: ssl.SSLContext) -> dict[str, Any]:
-    # With a limit of connections, requests to a frozen process would hold up all others.
-    limits = httpx.Limits(max_connections=None, max_keepalive_connections=20)
-    return {"verify": tls, "limits": limits, "trust_env": False}

@@ -14,7 +14,8 @@ from ._encoding import Encoder, Json, listed, milliseconds, present
 from ._errors import SwitchboardError
 from ._failover import ATTEMPT, Call, Cluster
 from ._options import ConnectionCallOptions, PushOptions, RegistryPushOptions, UserCallOptions, check
-from ._pools import Authorities, Process, abandon, this_process
+from ._pools import Authorities
+from ._processes import Process, abandon, this_process
 from ._pushes import PushResult
 from ._reading import read_json
 from ._registrations import Registration, checked
@@ -46,6 +47,8 @@ class Registry:
     """Session of one server process in the directory. It can be created at import, starts in the
     event loop that first uses it, and lasts until `close`. On a session stream it starts anew in a
     forked child, and after the end of its loop."""
+
+    _runtime: Runtime | None = None
 
     def __init__(
         self,
@@ -117,13 +120,17 @@ class Registry:
         self._topic_bytes_max = APP_TOPIC_BYTES_MAX if key or app else TOPIC_BYTES_MAX
 
         self._draining = asyncio.Event()
-        self._runtime: Runtime | None = None
         self._closed_in: Process | None = None
         self._locks: dict[Process, threading.Lock] = {}
         """Lock of the start in each process, because a fork can copy a taken one."""
 
         if not self._has_stream and running_loop():
             self.start()
+
+    def __del__(self) -> None:
+        # `on_message` still has a use for the session.
+        if self._runtime and not self._settings.on_message:
+            self._runtime.close_when_unused()
 
     @property
     def session(self) -> str | None:

@@ -1,6 +1,7 @@
 """Started registry: its session and link, which belong to one process and one event loop."""
 
 import asyncio
+import contextlib
 import contextvars
 import os
 import socket
@@ -13,7 +14,7 @@ from typing import Any, TypeVar
 from ._deliveries import Deliveries, MessageHandler
 from ._encoding import Json
 from ._http_link import HttpLink
-from ._pools import this_process
+from ._processes import this_process
 from ._reporting import log
 from ._session import Session
 from ._status import ClusterHandlers, Status
@@ -93,6 +94,12 @@ class Runtime:
     async def close(self) -> None:
         self.session.close()
         await asyncio.shield(self._task)
+
+    def close_when_unused(self) -> None:
+        """Ends the session after its last socket. The garbage collector may call this anywhere."""
+        if not self.has_ended and self.process == this_process():
+            with contextlib.suppress(RuntimeError):
+                self.session.loop.call_soon_threadsafe(self.session.close_when_unused)
 
     def drop(self) -> None:
         """Gives up the session while its loop does not run."""

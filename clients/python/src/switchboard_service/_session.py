@@ -73,6 +73,8 @@ class Session:
         self.queued_writes = 0
         self.dropped_writes = 0
 
+        self._is_dropped = False
+        """Whether the application has dropped the registry."""
         self._draining = draining
         self._serve_until = 0.0
         self._renew_every = RETRY
@@ -91,7 +93,7 @@ class Session:
         """Operations that are repeated until they have results."""
         self._takeovers: list[_Takeover] = []
         """Takeovers among them, with their sockets."""
-        self._answered = float("-inf")
+        self.answered = float("-inf")
         """Time of the latest response."""
         self._seq = 0
 
@@ -183,6 +185,11 @@ class Session:
         self._end_outage()
         self._resume_waiters()
         self.sync_soon()
+
+    def close_when_unused(self) -> None:
+        self._is_dropped = True
+        if not self.sockets:
+            self.close()
 
     def is_open(self, registration: Registration) -> bool:
         return self.sockets.get(registration.serial) is registration
@@ -284,7 +291,7 @@ class Session:
     def renew(self, answer: Json, sent: float, request: Json | None = None) -> None:
         """Acts on the response to a `sync`, or without a `request` to an `attach`. The lease counts
         from `sent`. Raises the error of a batch that has no results."""
-        self._answered = time.monotonic()
+        self.answered = time.monotonic()
         self._serve_until = sent + answer["serve_ms"] / 1000
         self._renew_every = answer["renew_every_ms"] / 1000
         self.revision = answer["revision"]
@@ -341,7 +348,7 @@ class Session:
             for serial in list(itertools.islice(self._unsent, most)):
                 registration = self.sockets.get(serial)
                 if registration and is_takeover(registration):
-                    if registration._arrived > self._answered:
+                    if registration._arrived > self.answered:
                         break
                     self._takeovers.append(_Takeover(self._unsent[serial], registration))
                     if is_late(registration):
@@ -440,6 +447,8 @@ class Session:
         self._resume_waiters()
         if not registration._is_guest or self.topics.unsent:
             self.sync_soon()
+        if self._is_dropped:
+            self.close_when_unused()
 
     def _suspect_outage(self) -> None:
         # After a block of the loop, the results may be waiting in the socket.

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from websockets.frames import CloseCode
 
 from . import _frames
+from ._addresses import Attempt
 from ._encoding import Json
 from ._errors import SwitchboardError, error_of
 from ._failover import Endpoint
@@ -39,8 +40,9 @@ class Listener(NamedTuple):
 
 
 class Stream:
-    def __init__(self, endpoint: Endpoint, listener: Listener) -> None:
+    def __init__(self, endpoint: Endpoint, attempt: Attempt, listener: Listener) -> None:
         self.endpoint = endpoint
+        self.attempt = attempt
         self.limits = Limits(0, 0, 0, 0)
         self.carrier: str | None = None
         """Name of the gateway."""
@@ -71,7 +73,7 @@ class Stream:
 
     async def open(self, tls: ssl.SSLContext, seconds: float) -> None:
         """Waits for the `hello`. Raises the reason why there is none."""
-        connecting = asyncio.create_task(self._socket.connect(tls))
+        connecting = asyncio.create_task(self._socket.connect(tls, self.attempt))
         try:
             if not await in_time(self._opened, seconds):
                 self.close(f"no WebSocket within {seconds:g} s")

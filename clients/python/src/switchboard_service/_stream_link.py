@@ -15,7 +15,7 @@ from . import _queries
 from ._deliveries import Answer, Deliveries, immediate
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
-from ._failover import Endpoint
+from ._failover import Round
 from ._http_link import end_session
 from ._legacy import with_kind
 from ._reporting import cause_of
@@ -74,8 +74,9 @@ class StreamLink:
         self._streams: dict[Stream, None] = {}
         """Former streams with open calls, the current one and that of an attempt, in order."""
         self._attachments = itertools.count(1)
-        self._attempts = 0
-        """Attempts to attach since the latest successful `sync`."""
+        self._has_synced = False
+        """Whether a `sync` has succeeded since the latest search for a carrier began."""
+        transport.cluster.prefer_any()
 
         self._needs_carrier = asyncio.Event()
         self._needs_carrier.set()
@@ -176,7 +177,7 @@ class StreamLink:
 
         # A carrier that renews the lease reaches the leader as well as any other.
         if not stream.must_move:
-            self._attempts = 0
+            self._has_synced = True
             self._needs_carrier.clear()
             if "error" not in response:
                 self._session.note_recovery()
@@ -200,65 +201,75 @@ class StreamLink:
     def _seek_carrier(self) -> None:
         if self._current and not self._needs_carrier.is_set():
             self._transport.cluster.avoid(self._current.endpoint)
+            self._current.attempt.fail()
         self._needs_carrier.set()
 
     async def _keep_attached(self) -> None:
-        cluster = self._transport.cluster
-        addresses = len(cluster.in_turn())
+        while True:
+            self._has_synced = False
+            await self._search()
+
+    async def _search(self) -> None:
+        """Tries rounds with growing pauses. It returns when a carrier that has worked is lost, so a
+        gateway that takes each `attach` and fails each `sync` causes no busy loop."""
+        for rounds in itertools.count():
+            await self._try_round(rounds)
+            if not await self._is_still_searching():
+                return
+
+            self._lost_carrier.clear()
+            limit = EAGER_PAUSE_MAX if self._session.may_live() else PAUSE_MAX
+            longest = min(PAUSE_FIRST * 2 ** min(rounds, 16), limit)
+            await pause(longest * random.uniform(0.5, 1), unless=self._lost_carrier)
+
+    async def _is_still_searching(self) -> bool:
+        """Waits until the session needs a carrier. Returns False if that need is a new one."""
+        await self._needs_carrier.wait()
+        return not self._has_synced
+
+    async def _try_round(self, rounds: int) -> None:
+        turn = Round(self._transport.cluster)
+        former = self._current
         failures = dict[str, SwitchboardError]()
 
-        while True:
-            await self._needs_carrier.wait()
-            rounds, position = divmod(self._attempts, addresses)
-            if rounds and not position:
-                self._report(failures)
-                self._lost_carrier.clear()
-                limit = EAGER_PAUSE_MAX if self._session.may_live() else PAUSE_MAX
-                longest = min(PAUSE_FIRST * 2 ** min(rounds - 1, 16), limit)
-                await pause(longest * random.uniform(0.5, 1), unless=self._lost_carrier)
-
-            if not position:
+        while not turn.is_over and await self._is_still_searching():
+            if failure := await self._attempt(turn, rounds):
+                failures[turn.target] = failure
+                turn.fail()
+            else:
                 failures.clear()
+                turn.advance()
 
-            if self._needs_carrier.is_set():
-                self._attempts += 1
-                endpoint = cluster.preferred
-                if failure := await self._attempt(endpoint, rounds):
-                    failures[endpoint.url] = failure
-                    cluster.avoid(endpoint)
-                else:
-                    failures.clear()
+        if failures and not self._has_synced:
+            error = self._report(failures)
+            self._session.health.error = error
+            if former and former.end and former is self._current:
+                self._session.health.lose(error)
 
-    def _report(self, failures: dict[str, SwitchboardError]) -> None:
+    def _report(self, failures: dict[str, SwitchboardError]) -> SwitchboardError:
         """Logs a round of failed attempts under the cause that says most."""
-        if not failures:
-            return
-
         reasons = "; ".join(f"{url}: {error}" for url, error in failures.items())
         telling = next((error for error in failures.values() if cause_of(error) != "unavailable"), None)
         hint = HINTS.get(telling.status or 0) if telling else None
 
         text = f"no gateway takes the session stream{f' ({hint})' if hint else ''}: {reasons}"
         self._session.reporter.report(cause_of(telling) if telling else "unavailable", text)
-
-        error = (
+        return (
             SwitchboardError(telling.code, text, telling.status) if telling else SwitchboardError("unavailable", text)
         )
-        self._session.health.error = error
-        if self._current and self._current.end:
-            self._session.health.lose(error)
 
     def _attempt_timeout(self, seconds: float, rounds: int) -> float:
         """Time that doubles with each round. Otherwise a slow cluster would finish no attempt."""
         lease: float = self._identity["lease_ms"] / 1000
         return max(seconds, min(seconds * (1 << min(rounds, 16)), lease))
 
-    async def _attempt(self, endpoint: Endpoint, rounds: int) -> SwitchboardError | None:
-        stream = Stream(endpoint, Listener(self._start, self._changed, self._close_before))
+    async def _attempt(self, turn: Round, rounds: int) -> SwitchboardError | None:
+        opening = self._attempt_timeout(OPENING, rounds)
+        stream = Stream(turn.endpoint, turn.attempt(opening), Listener(self._start, self._changed, self._close_before))
         self._streams[stream] = None
 
         try:
-            await stream.open(self._transport.pools.tls(), self._attempt_timeout(OPENING, rounds))
+            await stream.open(self._transport.pools.tls(), opening)
             if self._needs_carrier.is_set():
                 await self._attach(stream, self._attempt_timeout(ATTACHING, rounds))
         except SwitchboardError as error:

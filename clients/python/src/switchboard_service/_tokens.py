@@ -9,6 +9,7 @@ import jwt
 
 from ._encoding import Encoder, Json, listed, plain, present
 from ._users import UserId, user_name, user_names
+from ._versions import require
 
 SECRET_BYTES_MIN = 32
 """Shortest secret that a gateway accepts."""
@@ -36,6 +37,8 @@ class TokenSigner:
         """Takes the `secret` that the gateways share, or a `private_key` in PEM: RSA, P-256, P-384
         or Ed25519. `key_id` is its `kid` in a key set. `encoder` replaces values in `meta` that
         JSON lacks."""
+        require("PyJWT", getattr(jwt, "__version__", None), "2")
+
         self._algorithm, self._key = _signing_key(secret, private_key)
         self._key_texts = secret, private_key
         self._header = present({"kid": key_id})

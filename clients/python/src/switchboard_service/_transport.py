@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+import math
 import threading
 import time
 from contextlib import aclosing, closing, suppress
@@ -10,14 +11,12 @@ from typing import Any, Self, TypeVar, cast
 import httpx
 
 from ._calls import CallResult, ClientCall
+from ._connections import attempt_of, sending
 from ._errors import SwitchboardError, no_answer, refusal
-from ._failover import Attempts, Call, Cluster, Endpoint
+from ._failover import Attempts, Call, Cluster, Round
 from ._gathering import Batch, BatchSender, Gatherer
 from ._pools import AsyncPools, Authorities, Pools
 from ._reading import read_json
-
-PHASES = 4
-"""Phases of a request, for each of which httpx allows the time of an attempt."""
 
 T = TypeVar("T")
 
@@ -27,7 +26,7 @@ class Transport:
 
     def __init__(self, cluster: Cluster, ca: Authorities) -> None:
         self.cluster = cluster
-        self.pools = Pools(ca)
+        self.pools = Pools(ca, cluster.has_tls)
 
     def run(self, call: Call[T]) -> T:
         """Repeats a call until a process answers or refuses it."""
@@ -46,7 +45,8 @@ class Transport:
         while True:
             request = call.request()
             try:
-                answer = _call_answer(self.pools.current().calls.send(request))
+                with sending(request):
+                    answer = _call_answer(self.pools.current().calls.send(request))
             except (httpx.RequestError, OSError, ValueError) as error:
                 answer = no_answer(error, changes=True)
 
@@ -56,32 +56,30 @@ class Transport:
 
     def close(self) -> None:
         """Closes the connections of this process."""
-        pool = self.pools.current()
-        pool.client.close()
-        pool.calls.close()
+        self.pools.current().close()
 
     def _gather(self, call: Call[T], attempts: Attempts) -> object:
         """Makes one attempt, in one request with the pushes of other threads if there are any."""
         gatherer = self.pools.current().gatherer
-        endpoint = attempts.endpoint
+        endpoint = attempts.round.endpoint
         item = attempts.item
         if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
             return self._send(call, attempts.request())
 
         with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
             if is_first:
-                batch.sender = self._send_batch(gatherer, batch, endpoint)
+                batch.sender = self._send_batch(gatherer, batch, attempts.round)
 
             # The event comes first, so that no change falls between the check and the wait.
             changed = batch.changed
             while not batch.has_answer(item):
-                if not gatherer.advance(batch) and not changed.wait(PHASES * attempts.first_within):
+                if not gatherer.advance(batch) and not changed.wait(batch.left()):
                     raise SwitchboardError("unknown", "no response to a gathered request")
                 changed = batch.changed
             return batch.answer(item) or self._send(call, attempts.request())
 
     def _send_batch(
-        self, gatherer: Gatherer[threading.Event], batch: Batch[threading.Event], endpoint: Endpoint
+        self, gatherer: Gatherer[threading.Event], batch: Batch[threading.Event], turn: Round
     ) -> BatchSender:
         try:
             if hold := gatherer.hold(batch):
@@ -89,7 +87,7 @@ class Transport:
 
             if body := gatherer.start(batch):
                 call = _batch_call(batch.query, body)
-                response = self._send(call, endpoint.request(call, batch.left(), read=batch.left()))
+                response = self._send(call, turn.request(call, batch.left()))
                 yield from _read_results(batch, cast(httpx.Response, response))
         except SwitchboardError as error:
             gatherer.failed(batch, error)
@@ -98,7 +96,8 @@ class Transport:
 
     def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
-            response = self.pools.current().client.send(request, stream=call.streams)
+            with sending(request):
+                response = self.pools.current().client.send(request, stream=call.streams)
             if not response.is_success:
                 response.read()
             return _answer(call, response)
@@ -111,7 +110,7 @@ class AsyncTransport:
 
     def __init__(self, cluster: Cluster, ca: Authorities) -> None:
         self.cluster = cluster
-        self.pools = AsyncPools(ca)
+        self.pools = AsyncPools(ca, cluster.has_tls)
 
     def with_cluster(self, cluster: Cluster) -> Self:
         """Transport with the same connections, and other time limits."""
@@ -131,9 +130,9 @@ class AsyncTransport:
         except SwitchboardError as error:
             return call.recover(error)
 
-    async def attempt(self, call: Call[T]) -> T:
-        """Sends a call once, to the preferred process."""
-        request = self.cluster.preferred.request(call, self.cluster.attempt)
+    async def attempt(self, call: Call[T], turn: Round) -> T:
+        """Sends a call once, to the next address of a round."""
+        request = turn.request(call, self.cluster.attempt)
         return call.read(await self._send(call, request), False)
 
     async def call_client(self, call: ClientCall) -> CallResult:
@@ -143,7 +142,8 @@ class AsyncTransport:
             request = call.request()
             try:
                 pool = await self.pools.current()
-                answer = _call_answer(await pool.calls.send(request))
+                with sending(request):
+                    answer = _call_answer(await pool.calls.send(request))
             except (httpx.RequestError, OSError, ValueError) as error:
                 answer = no_answer(error, changes=True)
 
@@ -160,7 +160,7 @@ class AsyncTransport:
     async def _gather(self, call: Call[T], attempts: Attempts) -> object:
         """Makes one attempt, in one request with the pushes of other tasks if there are any."""
         gatherer = (await self.pools.current()).gatherer
-        endpoint = attempts.endpoint
+        endpoint = attempts.round.endpoint
         item = attempts.item
         if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
             return await self._send(call, attempts.request())
@@ -168,16 +168,14 @@ class AsyncTransport:
         with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
             if is_first:
                 # The task begins after the tasks that are ready now, so their pushes join.
-                batch.task = asyncio.create_task(self._send_batch(gatherer, batch, endpoint))
+                batch.task = asyncio.create_task(self._send_batch(gatherer, batch, attempts.round))
                 batch.task.add_done_callback(lambda task: _ended(task, gatherer, batch))
 
             while not batch.has_answer(item):
                 await batch.changed.wait()
             return batch.answer(item) or await self._send(call, attempts.request())
 
-    async def _send_batch(
-        self, gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event], endpoint: Endpoint
-    ) -> None:
+    async def _send_batch(self, gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event], turn: Round) -> None:
         if hold := gatherer.hold(batch):
             with suppress(TimeoutError):
                 async with asyncio.timeout(hold):
@@ -186,7 +184,7 @@ class AsyncTransport:
         if body := gatherer.start(batch):
             call = _batch_call(batch.query, body)
             try:
-                response = await self._send(call, endpoint.request(call, batch.left(), read=batch.left()))
+                response = await self._send(call, turn.request(call, batch.left()))
                 await _await_results(gatherer, batch, cast(httpx.Response, response))
             except SwitchboardError as error:
                 gatherer.failed(batch, error)
@@ -194,7 +192,8 @@ class AsyncTransport:
     async def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
             pool = await self.pools.current()
-            response = await pool.client.send(request, stream=call.streams)
+            with sending(request):
+                response = await pool.client.send(request, stream=call.streams)
             if not response.is_success:
                 await response.aread()
             return _answer(call, response)
@@ -251,6 +250,8 @@ def _call_answer(response: httpx.Response) -> object:
 def _answer(call: Call[T], response: httpx.Response) -> object:
     if not response.is_success:
         raise refusal(response, call.changes)
+    if call.is_endless:
+        attempt_of(response.request).ends_at = math.inf
     if call.streams:
         return response
     return {} if response.status_code == httpx.codes.NO_CONTENT else read_json(response.content)

@@ -8,13 +8,14 @@ from typing import NamedTuple
 
 import httpx
 
+from ._connections import attempt_of
 from ._encoding import listed, milliseconds, query
 from ._errors import SwitchboardError, is_transient
 from ._events import Change, Compacted, event_of
 from ._failover import Call, Cluster, backoff
 from ._lookups import User, user
 from ._options import WatchOptions, check
-from ._pools import Process, abandon, this_process
+from ._processes import Process, abandon, this_process
 from ._reading import read_json
 from ._transport import AsyncTransport, Transport
 from ._users import optional_user_name
@@ -51,7 +52,9 @@ class _Position:
         self._rest = b""
         path = "/v1/watch" + query({"from_revision": self._mark, **self._filters})
         headers = {"Accept": b"application/x-ndjson"}
-        return Call("GET", path, lambda response, _: response, self._recover, headers=headers, streams=True)
+        return Call(
+            "GET", path, lambda response, _: response, self._recover, headers=headers, streams=True, is_endless=True
+        )
 
     def _recover(self, error: SwitchboardError) -> Compacted | None:
         if is_transient(error):
@@ -75,9 +78,12 @@ class _Position:
                 self._mark = event.mark
                 yield event
 
-    def _pause(self) -> float:
+    def _pause(self, ended: httpx.Response | Compacted | None) -> float:
         """Pause before the next stream, which begins at another process."""
         self._cluster.avoid(self._cluster.preferred)
+        if isinstance(ended, httpx.Response):
+            attempt_of(ended.request).fail()
+
         self._failures += 1
         return backoff(self._failures - 1)
 
@@ -99,7 +105,7 @@ class Watch(_Position):
                 with contextlib.suppress(httpx.RequestError, OSError):
                     yield from self._follow(opened)
 
-            time.sleep(self._pause())
+            time.sleep(self._pause(opened))
 
     def _follow(self, stream: httpx.Response) -> Iterator[Change | Compacted]:
         """Events of one stream. After a fork, the stream stays with the parent."""
@@ -143,7 +149,7 @@ class AsyncWatch(_Position):
                     elif owner.process != this_process():
                         abandon(chunks)
 
-            await asyncio.sleep(self._pause())
+            await asyncio.sleep(self._pause(opened))
 
 
 class _Reader(NamedTuple):

@@ -9,6 +9,7 @@ import contextlib
 import json
 import logging
 import os
+import socket
 import ssl
 import time
 import weakref
@@ -20,6 +21,7 @@ from websockets.http11 import Response
 from websockets.protocol import State
 from websockets.uri import parse_uri
 
+from ._addresses import Address, Attempt
 from ._errors import EXCERPT_MAX, FOREIGN_CODES, SwitchboardError, error_of
 from ._failover import Endpoint
 
@@ -38,8 +40,8 @@ _sockets: weakref.WeakSet["WebSocket"] = weakref.WeakSet()
 
 def _drop_inherited() -> None:
     """Drops the sockets of the parent, whose streams would otherwise outlive it."""
-    for socket in list(_sockets):
-        socket.drop()
+    for websocket in list(_sockets):
+        websocket.drop()
 
 
 if hasattr(os, "register_at_fork"):
@@ -71,7 +73,7 @@ class WebSocket(asyncio.Protocol):
         self._is_flush_due = False
         self._is_timer_set = False
 
-    async def connect(self, tls: ssl.SSLContext) -> None:
+    async def connect(self, tls: ssl.SSLContext, attempt: Attempt) -> None:
         """Starts the handshake. Any failure goes to `on_close`."""
         try:
             request = self._protocol.connect()
@@ -79,8 +81,10 @@ class WebSocket(asyncio.Protocol):
                 request.headers[name] = value.decode()
             self._protocol.send_request(request)
 
+            connected = await _connect_any(attempt)
             secure = tls if self._uri.secure else None
-            await self._loop.create_connection(lambda: self, self._uri.host, self._uri.port, ssl=secure)
+            host = self._uri.host if secure else None
+            await self._loop.create_connection(lambda: self, sock=connected, ssl=secure, server_hostname=host)
         except Exception as error:
             self._end(SwitchboardError("unavailable", f"{type(error).__name__}: {error}"))
 
@@ -121,9 +125,9 @@ class WebSocket(asyncio.Protocol):
         """Gives up the descriptor without a close frame, and without the event loop. The null
         device takes its number, which the transport still holds and may close later."""
         self.is_closed = True
-        socket = self._transport.get_extra_info("socket") if self._transport else None
+        own = self._transport.get_extra_info("socket") if self._transport else None
         with contextlib.suppress(OSError):
-            if socket is not None and (descriptor := socket.fileno()) >= 0:
+            if own is not None and (descriptor := own.fileno()) >= 0:
                 null = os.open(os.devnull, os.O_RDWR)
                 os.dup2(null, descriptor, inheritable=False)
                 os.close(null)
@@ -194,6 +198,32 @@ class WebSocket(asyncio.Protocol):
         if self._transport:
             self._transport.abort()
         self._on_close(reason)
+
+
+async def _connect_any(attempt: Attempt) -> socket.socket:
+    await attempt.resolve_in_loop()
+
+    failure = OSError("the name has no address")
+    for address, seconds in attempt.candidates():
+        try:
+            async with asyncio.timeout(seconds):
+                return await _connect(address)
+        except OSError as error:
+            failure = error
+    raise failure
+
+
+async def _connect(address: Address) -> socket.socket:
+    # asyncio sets TCP_NODELAY only on a socket that names its protocol.
+    family = socket.AF_INET6 if ":" in address.ip else socket.AF_INET
+    opened = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    try:
+        opened.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(opened, tuple(address))
+    except BaseException:
+        opened.close()
+        raise
+    return opened
 
 
 def _refusal(response: Response) -> SwitchboardError:

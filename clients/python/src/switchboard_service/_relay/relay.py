@@ -15,7 +15,7 @@ from .._deliveries import Answer
 from .._encoding import Json
 from .._errors import SwitchboardError
 from .._failover import PUSH_DEADLINE
-from .._pools import this_process
+from .._processes import this_process
 from .._pushes import Offline
 from .._registrations import Registration
 from .._registry import Registry

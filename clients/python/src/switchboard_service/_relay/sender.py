@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import time
+from typing import NamedTuple
 
 from .._encoding import Json, encode
 from .._errors import SwitchboardError, error_of
@@ -16,14 +17,30 @@ REQUEST_TOPICS_MAX = 30_000
 """Maximum topics of a request. With the payloads, their names stay below the limit of 16 MiB."""
 
 
+class _SharedTransport(NamedTuple):
+    transport: AsyncTransport
+    senders: set["Sender"]
+
+
+_shared: dict[object, _SharedTransport] = {}
+"""Connections of the open senders with the same loop and settings."""
+
+
 class Sender(Outbox):
     def __init__(self, settings: RelaySettings) -> None:
         super().__init__(settings)
         self.error: SwitchboardError | None = None
         """Failure of the latest request."""
         self._deadline = settings.deadline or DEADLINE
-        self._transport = AsyncTransport(settings.cluster(self._deadline), settings.ca)
         self._task: asyncio.Task[None] | None = None
+
+        self._key = self.loop, settings.apis, settings.key, settings.app, settings.ca, self._deadline
+        if self._key not in _shared:
+            transport = AsyncTransport(settings.cluster(self._deadline), settings.ca)
+            _shared[self._key] = _SharedTransport(transport, set())
+
+        self._transport, self._sharers = _shared[self._key]
+        self._sharers.add(self)
 
     async def close(self) -> None:
         """Sends the waiting messages, and reports those that the cluster does not take in time."""
@@ -35,7 +52,12 @@ class Sender(Outbox):
             await asyncio.wait([self._task])
 
         self._losses.report()
-        await self._transport.close()
+
+        is_last = self._sharers == {self}
+        self._sharers.discard(self)
+        if is_last:
+            del _shared[self._key]
+            await self._transport.close()
 
     def _transmit(self) -> None:
         if self._task is None and (batches := self._take()):

@@ -1,24 +1,34 @@
-"""Event loop in a thread of its own, for blocking callers and for callers whose loops end soon.
+"""Event loop in a thread, for blocking callers and for callers whose loops end soon.
 
-Under gevent and eventlet the thread is a greenlet. All locks and threads are created at the first
-use, because a worker of gunicorn patches the standard library after the import of the application.
+All adapters of a process share the thread. A dropped adapter is often part of a reference cycle,
+and hundreds of those can wait for the garbage collector.
+
+Under gevent and eventlet the thread is a greenlet. It is created at the first use, because a worker
+of gunicorn patches the standard library after the import of the application. No finalizer takes a
+lock, because the garbage collector can interrupt the holder.
 """
 
 import asyncio
-import atexit
+import concurrent.futures
 import contextlib
-import selectors
-import socket
-import threading
+import contextvars
+import weakref
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
-from .._pools import Process, abandon, this_process
+from .._greenlets import HiddenLoop, loop_hidden, start_thread
+from .._processes import Process, this_process
+from .._reporting import log
 from .._waiting import running_loop
+from .exits import call_at_exit
+
+START_WAIT = 60.0
+"""Longest wait for the loop to make an object, in seconds."""
 
 CLOSE_WAIT = 30.0
-"""Longest wait for the end of the thread, in seconds."""
+"""Longest wait for the close of an object, in seconds."""
 
 
 class _Closable(Protocol):
@@ -28,154 +38,196 @@ class _Closable(Protocol):
 T = TypeVar("T", bound=_Closable)
 R = TypeVar("R")
 
+_hosts: weakref.WeakValueDictionary[Process, "_Host"] = weakref.WeakValueDictionary()
 
-def start_thread(main: Callable[[], object]) -> threading.Thread:
-    """Starts a daemon. Other greenlets run meanwhile, and must not see the loop of the caller."""
-    thread = threading.Thread(target=main, name="switchboard", daemon=True)
-    loop = running_loop()
-
-    asyncio._set_running_loop(None)
-    try:
-        thread.start()
-    finally:
-        asyncio._set_running_loop(loop)
-    return thread
+_tenants: set["_Tenant[Any]"] = set()
+"""Objects that are not closed. Those of a parent process stay, so that nothing finalizes them."""
 
 
 class LoopThread(Generic[T]):
-    """Object that lives in the loop. Each process gets its own at the first use."""
+    """Owner of an object that lives in the loop. Each process gets its own at the first use.
+
+    The object is closed when this owner is dropped, so it must not refer to the owner. Its `close`
+    ends its tasks, because the loop may go on."""
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make
-        self._run: _Run[T] | None = None
-        self._locks: dict[Process, threading.Lock] = {}
-        """Lock of the start in each process, because a fork can copy a taken one."""
+        self._tenants: dict[Process, _Tenant[T]] = {}
+
+    def __del__(self) -> None:
+        for tenant in self._tenants.values():
+            tenant.close_soon()
 
     @property
     def current(self) -> T | None:
-        run = self._own()
-        return run.value if run else None
+        tenant = self._tenants.get(this_process())
+        return tenant.value if tenant and tenant.is_open else None
 
     def get(self) -> T:
-        return self._start().value
+        """Raises the error of a start that fails. The next use tries again."""
+        return self._tenant().get(self._make)
 
     def submit(self, work: Coroutine[Any, Any, R]) -> Future[R]:
-        return asyncio.run_coroutine_threadsafe(work, self._start().loop)
+        tenant = self._tenant()
+        tenant.get(self._make)
+        return tenant.submit(work)
 
     def close(self) -> None:
-        """Closes the object, and ends the thread. A later use starts anew."""
-        if run := self._own():
-            self._run = None
-            atexit.unregister(self.close)
-            run.stop()
+        """Closes the object. The thread ends with its last one. A later use starts anew."""
+        if tenant := self._tenants.pop(this_process(), None):
+            tenant.close_soon()
+            tenant.await_close()
 
-    def _own(self) -> "_Run[T] | None":
-        run = self._run
-        return run if run and run.process == this_process() else None
+    def _tenant(self) -> "_Tenant[T]":
+        process = this_process()
+        if tenant := self._tenants.get(process):
+            if tenant.is_open:
+                return tenant
+            self._tenants.pop(process, None)
 
-    def _start(self) -> "_Run[T]":
-        if run := self._own():
-            return run
-
-        with self._locks.setdefault(this_process(), threading.Lock()):
-            if not (run := self._own()):
-                if self._run:
-                    abandon(self._run)
-                self._run = run = _Run(self._make)
-                atexit.register(self.close)
-            return run
+        call_at_exit(_close_all, process)
+        return self._tenants.setdefault(process, _Tenant(_current_host()))
 
 
-class _Run(Generic[T]):
-    def __init__(self, make: Callable[[], T]) -> None:
-        self.process = this_process()
-        started: Future[T] = Future()
-        self._thread = start_thread(lambda: self._main(make, started))
-        self.value = started.result()
+class _Host:
+    """Claim on the thread, which ends when the last tenant has dropped this object."""
 
-    def stop(self) -> None:
-        with contextlib.suppress(RuntimeError):
-            self.loop.call_soon_threadsafe(self._stopping.set)
-        if running_loop() is not self.loop:
-            self._thread.join(CLOSE_WAIT)
-
-    def _main(self, make: Callable[[], T], started: Future[T]) -> None:
-        try:
-            selector = _Selector()
-            with asyncio.Runner(loop_factory=lambda: _Loop(selector)) as runner:
-                self.loop = runner.get_loop()
-                # `Runner.run` would take a greenlet for the main thread, and catch its signals.
-                self.loop.run_until_complete(self._serve(make, started))
-            selector.step_aside()
-        except Exception as error:
-            if started.done():
-                raise
-            started.set_exception(error)
-
-    async def _serve(self, make: Callable[[], T], started: Future[T]) -> None:
-        self._stopping = asyncio.Event()
-        value = make()
-        started.set_result(value)
-
-        await self._stopping.wait()
-        await value.close()
-
-
-class _Loop(asyncio.SelectorEventLoop):
-    async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
-        """Resolves a name without an executor, which takes no work while the process exits."""
-        addresses: Future[Any] = Future()
-
-        def resolve() -> None:
-            if addresses.set_running_or_notify_cancel():
-                try:
-                    addresses.set_result(socket.getaddrinfo(host, port, **options))
-                except Exception as error:
-                    addresses.set_exception(error)
-
-        start_thread(resolve)
-        return await asyncio.wrap_future(addresses)
-
-
-class _Selector(selectors.BaseSelector):
-    """Selector that hides its loop while it waits.
-
-    Greenlets share the running loop of their thread. Other greenlets run only during `select`, and
-    must not see this loop: `asyncio.run` and the database of Django would refuse to work.
-    """
-
-    def __init__(self) -> None:
-        self._inner = selectors.DefaultSelector()
+    def __init__(self, loop: HiddenLoop) -> None:
+        self.loop = loop
+        self.ended: Future[None] = Future()
+        self._stop = loop.create_future()
         self._process = this_process()
-        self._other_loop = running_loop()
-        asyncio._set_running_loop(None)
 
-    def step_aside(self) -> None:
-        asyncio._set_running_loop(self._other_loop)
+    def __del__(self) -> None:
+        _call_soon(self.loop, self._process, partial(self._stop.set_result, None))
 
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        loop = running_loop()
-        self.step_aside()
+    def start(self) -> None:
         try:
-            return self._inner.select(timeout)
+            start_thread(partial(_run, self.loop, self._stop, self.ended))
+        except RuntimeError as error:
+            self.loop.close()
+            self.ended.set_exception(error)
+            raise
+
+
+class _Tenant(Generic[T]):
+    """One object in the loop, from its start to its close."""
+
+    def __init__(self, host: _Host) -> None:
+        self.value: T | None = None
+        self.process = this_process()
+        self._host: _Host | None = host
+        self._loop = host.loop
+        self._loop_ended = host.ended
+        self._work: set[Future[Any]] = set()
+        self._closing: asyncio.Task[None] | None = None
+        self._closed: Future[None] = Future()
+
+    @property
+    def is_open(self) -> bool:
+        return not self._closing and not self._loop.is_closed()
+
+    def get(self, make: Callable[[], T]) -> T:
+        if self.value is not None:
+            return self.value
+
+        # The request that happens to come first must not lend its context to the object.
+        start = self._open if running_loop() is self._loop else self._open_from_outside
+        return contextvars.Context().run(start, make)
+
+    def submit(self, work: Coroutine[Any, Any, R]) -> Future[R]:
+        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        self._work.add(future)
+        future.add_done_callback(self._work.discard)
+        return future
+
+    def close_soon(self) -> None:
+        _call_soon(self._loop, self.process, self._begin_close)
+
+    def await_close(self) -> None:
+        if running_loop() is self._loop:
+            return
+
+        self._await(self._closed, CLOSE_WAIT)
+        if self._closed.done() and self.process not in _hosts:
+            self._await(self._loop_ended, CLOSE_WAIT)
+
+    def _await(self, future: Future[Any], seconds: float) -> None:
+        with loop_hidden():
+            concurrent.futures.wait([future, self._loop_ended], seconds, concurrent.futures.FIRST_COMPLETED)
+
+    def _open_from_outside(self, make: Callable[[], T]) -> T:
+        async def in_task() -> T:
+            return self._open(make)
+
+        started = self.submit(in_task())
+        self._await(started, START_WAIT)
+        if started.cancel():
+            cause = self._loop_ended.exception() if self._loop_ended.done() else None
+            raise RuntimeError("the event loop in the thread of Switchboard does not run") from cause
+        return started.result()
+
+    def _open(self, make: Callable[[], T]) -> T:
+        if self.value is None:
+            if self._closing:
+                raise RuntimeError("the adapter was closed during its start")
+            self.value = make()
+            _tenants.add(self)
+        return self.value
+
+    def _begin_close(self) -> None:
+        self._closing = self._closing or asyncio.create_task(self._close())
+
+    async def _close(self) -> None:
+        try:
+            if self.value is not None:
+                await self.value.close()
+        except Exception:
+            log.exception("Switchboard: an adapter has failed to close")
         finally:
-            if self._process != this_process():
-                # A greenlet outlives a fork, and would send the messages of the parent again.
-                threading.Event().wait()
-            self._other_loop = running_loop()
-            asyncio._set_running_loop(loop)
+            for future in self._work.copy():
+                future.cancel()
 
-    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        return self._inner.register(fileobj, events, data)
+            _tenants.discard(self)
+            self._host = None
+            self._closed.set_result(None)
 
-    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
-        return self._inner.unregister(fileobj)
 
-    def modify(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        return self._inner.modify(fileobj, events, data)
+def _current_host() -> _Host:
+    process = this_process()
+    host = _hosts.get(process)
+    if host and not host.ended.done():
+        return host
 
-    def get_map(self) -> Any:
-        return self._inner.get_map()
+    # Other threads can get here while the loop opens its files.
+    created = _Host(HiddenLoop())
+    if (rival := _hosts.get(process)) and rival is not host:
+        created.loop.close()
+        return rival
 
-    def close(self) -> None:
-        self._inner.close()
+    _hosts[process] = created
+    created.start()
+    return created
+
+
+def _run(loop: HiddenLoop, stop: asyncio.Future[None], ended: Future[None]) -> None:
+    try:
+        loop.run_and_close(until=stop)
+    except BaseException as error:
+        ended.set_exception(error)
+        raise
+    ended.set_result(None)
+
+
+def _call_soon(loop: HiddenLoop, owner: Process, callback: Callable[[], object]) -> None:
+    if not loop.is_closed() and owner == this_process():
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(callback, context=contextvars.Context())
+
+
+def _close_all() -> None:
+    own = [tenant for tenant in _tenants.copy() if tenant.process == this_process()]
+    for tenant in own:
+        tenant.close_soon()
+    for tenant in own:
+        tenant.await_close()

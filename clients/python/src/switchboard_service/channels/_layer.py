@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import itertools
 import secrets
+import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from re import Pattern
@@ -65,7 +66,8 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
             BASE, apis, key=key, app=app, ca=ca, lease=lease, reattach=reattach, gateway=gateway, on_error=on_error
         )
         self._sends = itertools.count()
-        self._thread = LoopThread(partial(Exchange, self._settings, Limits(expiry, group_expiry, self.get_capacity)))
+        limits = Limits(expiry, group_expiry, partial(_capacity_of, weakref.ref(self), capacity))
+        self._thread = LoopThread(partial(Exchange, self._settings, limits))
 
     async def new_channel(self, prefix: str = "specific") -> str:
         """Makes a channel of this process. That of a consumer ends with the consumer."""
@@ -215,6 +217,12 @@ async def _request(exchange: Exchange, envelope: bytes, topic: str, joins: str |
     receipt = await asyncio.wrap_future(exchange.outbox().request(envelope, [topic], joins))
     if receipt.error and receipt.error.code != "unanswered" and not exchange.has_had_consumer:
         raise SwitchboardError(receipt.error.code, str(receipt.error), body=receipt.error.body)
+
+
+def _capacity_of(reference: weakref.ref[SwitchboardChannelLayer], default: int, channel: str) -> int:
+    """The reference is weak, so that the thread keeps no dropped layer alive."""
+    layer = reference()
+    return layer.get_capacity(channel) if layer else default
 
 
 def _starting_consumer() -> Any:
