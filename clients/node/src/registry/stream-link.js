@@ -2,6 +2,7 @@
  * Way to the cluster for a process without a listener: the session stream. The link renews the
  * session on its current stream, and looks for another carrier while that stream is in doubt.
  */
+import { Addresses, roundOver } from '../addresses.js';
 import { backoff } from '../cluster.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
@@ -53,13 +54,15 @@ export class StreamLink {
   #identity;
   #reattachMs;
   #options;
-  #endpoints;
+  /** Each URL with its own order of addresses, which the failures of calls do not change. */
+  #targets;
   #pushes;
   /** @type {StreamHandlers} */
   #handlers;
-  /** Index of the next address. A random start spreads the processes over the gateways. */
+  /** Index of the next URL. A random start spreads the processes over the gateways. */
   #next;
   #attachment = 0;
+  #reconnects = 0;
   /** Stream of the latest attachment. @type {SessionStream | undefined} */
   #current;
   /** The current stream, former ones that still answer, and one that attaches. */
@@ -86,8 +89,8 @@ export class StreamLink {
     this.#identity = identity;
     this.#reattachMs = reattachMs;
     this.#options = { headers: cluster.headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
-    this.#endpoints = cluster.inTurn();
-    this.#next = Math.floor(Math.random() * this.#endpoints.length);
+    this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
+    this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log);
 
     this.#handlers = {
@@ -109,6 +112,10 @@ export class StreamLink {
 
   start() {
     this.#seek();
+  }
+
+  status() {
+    return { carrier: this.#current?.hello.gateway, reconnects: this.#reconnects, ...this.#pushes.status() };
   }
 
   /**
@@ -168,10 +175,14 @@ export class StreamLink {
   async #tryAll() {
     /** @type {AttachFailure[]} */
     const failures = [];
-    while (this.#needsCarrier && failures.length < this.#endpoints.length) {
-      const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#next++ % this.#endpoints.length]);
+    for (const target of roundOver(this.#targets, this.#next)) {
+      if (!this.#needsCarrier) return;
+      const { endpoint, addresses } = target;
+      this.#next = this.#targets.indexOf(target) + 1;
+      addresses.skip();
+
       try {
-        return await this.#attach(endpoint);
+        return await this.#attach(endpoint, addresses);
       } catch (error) {
         failures.push({ endpoint: endpoint.name, error });
       }
@@ -180,6 +191,9 @@ export class StreamLink {
     if (!this.#needsCarrier) return;
     const error = summary(failures);
     this.#log.fault(error.code, error);
+
+    this.#session.health.cause = error;
+    if (!this.#current) this.#session.health.lose();
   }
 
   /**
@@ -191,13 +205,17 @@ export class StreamLink {
     return Math.max(ms, Math.min(ms * 2 ** (this.#rounds - 1), this.#identity.lease_ms));
   }
 
-  /** @param {Endpoint} endpoint */
-  async #attach(endpoint) {
+  /**
+   * @param {Endpoint} endpoint
+   * @param {Addresses} addresses
+   */
+  async #attach(endpoint, { lookup }) {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
     const { default: WebSocket } = await import('ws');
     if (!this.#needsCarrier) return;
 
-    const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), this.#options);
+    const options = { ...this.#options, lookup };
+    const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), options);
     const stream = new SessionStream(socket, this.#handlers, this.#timeoutOfRound(OPEN_MS));
     this.#streams.add(stream);
 
@@ -239,6 +257,7 @@ export class StreamLink {
     const former = this.#current;
     this.#current = stream;
     this.#isSyncFailing = false;
+    if (this.#session.id) this.#reconnects++;
 
     this.#session.renew(answer, sentAt);
     this.#sync();
@@ -269,10 +288,11 @@ export class StreamLink {
 
     this.#current = undefined;
     this.#cancelTimer();
-    if (SESSION_OVER.includes(code)) this.#session.lapse();
 
-    const line = `${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`;
-    if (LOGGED_CLOSE_CODES.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
+    const error = new Error(`${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`);
+    this.#session.health.cause = error;
+    if (SESSION_OVER.includes(code)) this.#session.lapse();
+    if (LOGGED_CLOSE_CODES.includes(code)) this.#log.fault(`close ${code}`, error);
 
     this.#session.expectResults();
     // The carrier may end the session unless the next attachment follows at once.
@@ -326,6 +346,7 @@ export class StreamLink {
    */
   #retrySync(status, error) {
     const isOutdated = status === 410 || status === 412;
+    this.#session.health.cause = error;
     if (status === 410) this.#session.lapse();
 
     if (!isOutdated && !isTransient(error)) this.#log.fault(`sync ${error.code}`, error);
@@ -372,6 +393,6 @@ function summary(failures) {
   const code = failures.find(({ error }) => !isTransient(error))?.error.code ?? 'unavailable';
   const status = (/** @type {any} */ error) => (error.status ? `${error.status} ` : '');
   const reasons = failures.map(({ endpoint, error }) => `${endpoint}: ${status(error)}${describe(error)}`);
-  const message = `can't attach to any gateway in \`apis\`, and keeps trying: ${reasons.sort().join('; ')}`;
+  const message = `can't attach to any gateway in \`apis\`, and keeps trying: ${[...new Set(reasons)].sort().join('; ')}`;
   return new SwitchboardError(code, message);
 }
