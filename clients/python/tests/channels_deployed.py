@@ -60,6 +60,22 @@ class Deployed(ChannelsTest):
         os.kill(victim, signal.SIGKILL)
         await self.becomes(lambda: self.service.members(self.group), 1, of=lambda found: len(found.members))
 
+    async def test_the_message_of_a_disconnect_handler_outlasts_uvicorn(self) -> None:
+        layer = self.layer()
+        channel = await layer.new_channel()
+        await self.add(layer, self.group, channel)
+
+        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        options = "--log-level", "warning", "--fd", str(listener.fileno())
+        server = await self.python("-m", "uvicorn", "channels_site:application", *options, pass_fds=[listener.fileno()])
+        url = f"ws://127.0.0.1:{listener.getsockname()[1]}/farewell"
+        client = await connect(url, open_timeout=PATIENCE, ping_interval=None, proxy=None)
+        self.addCleanup(client.transport.abort)
+        await self.becomes(lambda: self.service.topic(self.group), 2, of=lambda topic: len(topic.gateways))
+
+        server.terminate()
+        self.assertEqual(await self.take(layer, channel), ["left"])
+
     async def test_children_of_a_fork_have_their_own_channels(self) -> None:
         process = await self.python("-c", "import channels_site; channels_site.fork()", stdout=asyncio.subprocess.PIPE)
         output, _ = await asyncio.wait_for(process.communicate(), 2 * PATIENCE)

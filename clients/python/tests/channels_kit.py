@@ -85,7 +85,8 @@ class ChannelsTest(ClusterTest):
 
     def layer(self, apis: str | list[str] = APIS, **options: Any) -> SwitchboardChannelLayer:
         """Layer that stands for one process."""
-        layer = SwitchboardChannelLayer(apis, **{"lease": 60, "expiry": 600, "on_error": self.losses.append, **options})
+        defaults: dict[str, Any] = {"lease": 60, "expiry": 600, "deadline": PATIENCE, "on_error": self.losses.append}
+        layer = SwitchboardChannelLayer(apis, **defaults | options)
         self.addAsyncCleanup(layer.close)
         return layer
 

@@ -7,6 +7,7 @@ import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
 
 from asgiref.sync import async_to_sync
 from channels.exceptions import ChannelFull
@@ -14,7 +15,7 @@ from channels_kit import ChannelsTest, Socket, note
 from kit import PATIENCE, eventually, unique
 
 from switchboard_service import SwitchboardError
-from switchboard_service.channels import SwitchboardChannelLayer
+from switchboard_service.channels import SwitchboardChannelLayer, _inbox
 
 
 class Queues(ChannelsTest):
@@ -33,7 +34,7 @@ class Queues(ChannelsTest):
             taken += await self.take(layer, channel) if reader.cancelled() else [reader.result()["n"]]
         self.assertEqual(taken, list(range(300)))
 
-    async def test_a_full_channel_refuses_its_own_process_and_reports_others(self) -> None:
+    async def test_a_full_channel_refuses_its_own_process_and_takes_the_sends_of_others(self) -> None:
         layer = self.layer(capacity=2)
         other = self.layer()
         group = unique("group")
@@ -46,8 +47,20 @@ class Queues(ChannelsTest):
             await layer.send(channel, note(3))
         await other.send(channel, note(4))
         await layer.group_send(group, note(5))
-        await eventually(lambda: self.lost("channel_full") == 2)
-        self.assertEqual(await self.take(layer, channel, 2), [1, 2])
+        await eventually(lambda: self.lost("channel_full") == 1)
+        self.assertEqual(await self.take(layer, channel, 3), [1, 2, 4])
+
+    async def test_a_consumer_in_a_long_handler_keeps_more_than_the_capacity(self) -> None:
+        self.enterContext(mock.patch.object(_inbox, "READ_WITHIN", 0))
+        layer = self.layer(capacity=2)
+        group = unique("group")
+        busy = await Socket(layer).connect(group)
+
+        busy.gate.clear()
+        for number in range(50):
+            await layer.group_send(group, note(number))
+        busy.gate.set()
+        await eventually(lambda: busy.events == [note(number) for number in range(50)])
 
     async def test_a_burst_beyond_the_capacity_reaches_a_reader(self) -> None:
         layer = self.layer()
@@ -141,7 +154,7 @@ class Senders(ChannelsTest):
             closed.bind(("127.0.0.1", 0))
             api = f"http://127.0.0.1:{closed.getsockname()[1]}"
             group = unique("group")
-            sent = asyncio.create_task(self.layer(api).group_send(group, note(0)))
+            sent = asyncio.create_task(self.layer(api, deadline=1).group_send(group, note(0)))
             layer = self.layer(api)
             member = await Socket(layer, unique("user")).connect(group)
             await layer.group_send(group, note(1))
@@ -163,40 +176,31 @@ class Senders(ChannelsTest):
         self.assertEqual(await self.take(layer, channel, 2), [0, 1])
 
 
-class NamedChannels(ChannelsTest):
-    async def test_workers_share_the_jobs_and_outlive_each_other(self) -> None:
-        sender = self.layer()
-        workers = [self.layer(), self.layer()]
-        name = unique("jobs")
-        done: list[list[int]] = [[], []]
+class Health(ChannelsTest):
+    async def test_the_status_and_the_events_follow_the_cluster(self) -> None:
+        wire = await self.relay()
+        events = list[str]()
+        layer = self.layer(
+            wire.url,
+            on_cluster_lost=lambda _: events.append("lost"),
+            on_cluster_regained=lambda: events.append("regained"),
+        )
+        self.assertEqual(layer.status().state, "connecting")
+        await layer.ready()
+        await Socket(layer).connect()
+        await eventually(lambda: layer.status().healthy)
 
-        async def work(index: int) -> None:
-            while True:
-                done[index].append((await workers[index].receive(name))["n"])
+        wire.hold()
+        wire.cut()
+        await layer.group_send(unique("group"), note(1))
+        self.assertEqual(layer.status().queued_messages, 1)
+        await eventually(lambda: events[-1:] == ["lost"] and layer.status().state == "disconnected")
 
-        await sender.send(name, note(0))
-        self.assertEqual(self.logged(f"no worker reads the channel {name}"), 1)
-        tasks = [asyncio.create_task(work(index)) for index in range(2)]
-        await self.becomes(lambda: self.service.topic(f"$channels/{name}"), 2, of=lambda topic: len(topic.gateways))
-        await asyncio.gather(*(sender.send(name, note(number)) for number in range(1, 5)))
-        await asyncio.gather(*(sender.send(name, note(number)) for number in range(5, 300)))
-        await eventually(lambda: sorted(done[0] + done[1]) == list(range(300)))
-        self.assertGreater(min(map(len, done)), 100)
-
-        tasks[0].cancel()
-        await workers[0].close()
-        for number in range(300, 304):
-            await sender.send(name, note(number))
-        await eventually(lambda: done[1][-4:] == [300, 301, 302, 303])
-        tasks[1].cancel()
-        await self.has_no_server(f"$channels/{name}")
-
-    async def test_jobs_without_a_worker_are_reported_at_the_end(self) -> None:
-        layer = self.layer()
-        await layer.send(unique("jobs"), note(1))
+        wire.resume()
+        await eventually(lambda: events[-1] == "regained" and layer.status().healthy)
         await layer.close()
-        self.assertEqual(self.lost("unavailable"), 1)
+        self.assertEqual(layer.status().state, "closed")
 
-    async def test_a_named_channel_joins_no_group(self) -> None:
-        with self.assertRaisesRegex(ValueError, "belongs to no process"):
-            await self.layer().group_add("group", "jobs")
+    def test_a_setting_of_redis_is_refused_with_its_replacement(self) -> None:
+        self.assertRaisesRegex(TypeError, "`prefix`.*its own `app`", self.layer, prefix="site")
+        self.assertRaisesRegex(TypeError, "`capasity`", self.layer, capasity=1)

@@ -36,6 +36,10 @@ class Chat(AsyncJsonWebsocketConsumer):  # type: ignore[misc]
     async def receive_json(self, content: object) -> None:
         await self.channel_layer.send(GROUP, {"type": "job", "n": content})
 
+    async def disconnect(self, code: int) -> None:
+        if self.scope["path"] == "/farewell":
+            await self.channel_layer.group_send(GROUP, {"type": "note", "n": "left", "state": bytes(6 << 20)})
+
     async def note(self, event: dict[str, Any]) -> None:
         await self.send_json(event["n"])
 

@@ -15,10 +15,19 @@ ADD = b"a"
 """Addition of a channel of the receiver to a group. The body is the topic."""
 
 DISCARD = b"d"
-"""Removal of such a channel from a group. The body is the topic."""
+"""Removal of such a channel, or of a named one, from a group. The body is the topic."""
 
 WORK = b"w"
 """Message for a named channel. The body begins with the chosen session and the remaining time."""
+
+ENDING = b"e"
+"""Notice that a process takes no further message for a named channel. The name is its session."""
+
+CLAIM = b"c"
+"""Notice that the sender holds the membership of a named channel in a group."""
+
+MEMBERSHIP = b"m"
+"""Such a membership of an ending process. The body begins like that of `WORK`."""
 
 FLUSH = b"f"
 

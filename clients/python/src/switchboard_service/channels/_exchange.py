@@ -6,19 +6,23 @@ import secrets
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from .._errors import SwitchboardError
+from .._frameworks import WebServer
 from .._registrations import Registration
-from .._relay import Identity, Relay, RelaySettings, Sender
-from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, WORK, unpack
+from .._relay import AdapterStatus, Identity, Relay, RelaySettings, Sender, status_of
+from .._relay.keys import check_key, is_refusal
+from ._envelope import ADD, CLAIM, DISCARD, ENDING, FLUSH, GROUP, MEMBERSHIP, SEND, WORK, unpack
 from ._inbox import Inbox
 from ._inboxes import Inboxes, Limits
 from ._member import CloseHandler, Member
+from ._memberships import Membership, Memberships, NamedMember
 from ._work import WorkQueues
 
 SWEEP = 5.0
 """Seconds between two searches for expired messages and channels."""
 
-FORWARD = 1.0
-"""Seconds between two searches for the readers of named channels."""
+HAND_OVER = 15.0
+"""Time for an ending process to pass on its named channels, in seconds."""
 
 
 class Exchange:
@@ -30,40 +34,63 @@ class Exchange:
         beginning tells these channels from those of Redis while a fleet moves."""
         self.relay: Relay | None = None
         self.has_had_consumer = False
+        self.web_server = WebServer()
         self._settings = settings
         self._sender = Sender(settings)
         self.inboxes = Inboxes(limits, self._lose)
         self.work = WorkQueues(settings, self.inboxes, self._open)
+        self.memberships = Memberships(self)
         self._registrations: dict[Inbox, Registration] = {}
         """Entries in the registry: of users, and of other channels from their first group on."""
 
-        self._tasks = asyncio.create_task(self._keep_sweeping()), asyncio.create_task(self._keep_forwarding())
+        self._sweeper = asyncio.create_task(self._keep_sweeping())
 
     # From any thread
 
     def outbox(self) -> Relay | Sender:
-        return self.relay or self._sender
+        relay = self.relay
+        # A key that may not open a session may still push.
+        if relay is None or (relay.session is None and is_refusal(relay.registry.status().error)):
+            return self._sender
+        return relay
+
+    def status(self) -> AdapterStatus:
+        return status_of(self.relay, self._sender)
+
+    def soon(self, change: Callable[[], object]) -> None:
+        with contextlib.suppress(RuntimeError):  # The layer is closed.
+            self._sender.loop.call_soon_threadsafe(change)
+
+    def note_consumer(self) -> None:
+        if not self.has_had_consumer:
+            self.has_had_consumer = True
+            # The application may have used the layer before its server has started.
+            self.web_server = WebServer()
+            self.soon(self.work.become_keeper)
 
     def discard(self, name: str, topic: str) -> None:
         if inbox := self.inboxes.find(name):
             self.inboxes.leave(inbox, topic)
-            self._soon(partial(self._follow, inbox, topic))
+            self.soon(partial(self._follow, inbox, topic))
 
     def remove(self, inbox: Inbox) -> None:
         self.inboxes.remove(inbox)
         self.unregister(inbox)
 
     def unregister(self, inbox: Inbox) -> None:
-        self._soon(partial(self._unregister, inbox))
+        self.soon(partial(self._unregister, inbox))
 
     def listen(self, name: str) -> None:
         if name not in self.work.held:
-            self._soon(partial(self.work.listen, name))
+            self.soon(partial(self.work.listen, name))
 
     # In the thread of the layer
 
     async def ready(self) -> None:
         await self._open().ready()
+
+    async def check_key(self) -> None:
+        await check_key(self._open())
 
     async def add(self, inbox: Inbox, topic: str) -> None:
         """Waits until the directory sends the topic of a new member here."""
@@ -85,27 +112,33 @@ class Exchange:
         self._flush()
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._sweeper.cancel()
+        with contextlib.suppress(TimeoutError, SwitchboardError):
+            await asyncio.wait_for(self._pass_on_named_channels(), HAND_OVER)
 
         if waiting := self.work.waiting():
-            self.outbox().lose("unavailable", "the layer is closed, and no worker has read its named channels", waiting)
+            self.outbox().lose("unavailable", "the layer is closed, and no process takes its named channels", waiting)
+        if self.memberships.claims:
+            self.outbox().lose("unavailable", "the layer is closed, and its named channels have left their groups", 0)
 
         await self._sender.close()
         if self.relay:
             await self.relay.close()
 
+    async def _pass_on_named_channels(self) -> None:
+        await self.work.stop()
+        if self.relay and self.relay.session and (self.work.waiting() or self.memberships.claims):
+            await self.work.dispatcher.connect()
+            await self.memberships.pass_on()
+            await self.work.pass_on_backlogs()
+
     def _open(self) -> Relay:
         self.relay = self.relay or Relay(self._settings, self._on_message, self._on_missed, self.name)
         return self.relay
 
-    def _soon(self, change: Callable[[], object]) -> None:
-        with contextlib.suppress(RuntimeError):  # The layer is closed.
-            self._sender.loop.call_soon_threadsafe(change)
-
     def _lose(self, code: str, text: str, messages: int) -> None:
         # The handler of the application must not run under the lock of the channels.
-        self._soon(lambda: self.outbox().lose(code, text, messages))
+        self.soon(lambda: self.outbox().lose(code, text, messages))
 
     def _follow(self, inbox: Inbox, topic: str) -> asyncio.Task[bool] | None:
         """Makes the registry agree with the present groups of a channel, so that the order in which
@@ -118,7 +151,8 @@ class Exchange:
 
         if registration is None:
             relay = self._open()
-            registration = self._registrations[inbox] = relay.guest(Member(relay, self.inboxes, inbox))
+            member = Member(relay, self.inboxes, inbox) if "!" in inbox.name else NamedMember(relay, self, inbox)
+            registration = self._registrations[inbox] = relay.guest(member)
         return self._open().enter(registration, topic)
 
     def _unregister(self, inbox: Inbox) -> None:
@@ -127,6 +161,7 @@ class Exchange:
 
     def _flush(self) -> None:
         self.inboxes.flush()
+        self.memberships.claims.clear()
         self.work.release_unread()
         for inbox, registration in self._registrations.items():
             for topic in list(registration._topics):
@@ -136,10 +171,12 @@ class Exchange:
         kind, name, body = unpack(envelope)
         if kind == GROUP:
             self.inboxes.fan_out(name, body)
-        elif kind == WORK:
-            self.work.take(name, body, self._open().session)
         elif kind == FLUSH:
             self._flush()
+        elif kind == ENDING:
+            return self.work.dispatcher.note_end(name)
+        elif "!" not in name:
+            return self._on_named(kind, name, body)
         elif owner_of(name) != self.name:
             # Without a majority, every process gets every message.
             return None
@@ -151,20 +188,26 @@ class Exchange:
             return self._follow(inbox, body.decode())
         return None
 
+    def _on_named(self, kind: bytes, name: str, body: bytes) -> Awaitable[object] | None:
+        if kind == WORK and (parcel := self.work.dispatcher.unwrap(kind, name, body)):
+            self.work.take(parcel)
+        elif kind == MEMBERSHIP and (parcel := self.work.dispatcher.unwrap(kind, name, body)):
+            return self.memberships.inherit(parcel)
+        elif kind == CLAIM:
+            return self.memberships.take_claim(name, body)
+        elif kind == DISCARD:
+            self.memberships.discard(Membership(name, body.decode()))
+        return None
+
     def _on_missed(self) -> None:
         self.inboxes.mark_gap(self.inboxes.all())
 
     async def _keep_sweeping(self) -> None:
         while True:
             await asyncio.sleep(SWEEP)
+            self.memberships.expire()
             for inbox in self.inboxes.sweep():
                 self._unregister(inbox)
-
-    async def _keep_forwarding(self) -> None:
-        while True:
-            await asyncio.sleep(FORWARD)
-            self.work.release_unread()
-            await self.work.forward_all()
 
 
 def owner_of(channel: str) -> str:

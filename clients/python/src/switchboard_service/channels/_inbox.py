@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections import deque
-from collections.abc import Container
+from collections.abc import Callable, Container
 from typing import Any, NamedTuple
 
 Event = dict[str, Any]
@@ -41,6 +41,7 @@ class Inbox:
         self.readers = 0
         """Open calls of `receive`."""
         self.waiters: list[asyncio.Future[None]] = []
+        self.on_first_entry: Callable[[], None] | None = None
         self.read_at = -math.inf
         self.joined_at = now
         self._begins_with_gap = False
@@ -48,13 +49,18 @@ class Inbox:
     def is_read(self, now: float) -> bool:
         return self.readers > 0 or now - self.read_at < READ_WITHIN
 
-    def put(self, entry: Entry, now: float) -> bool:
-        """Returns False if the channel is full."""
+    def put(self, entry: Entry, now: float, is_accepted: bool) -> bool:
+        """Returns False if the channel is full. `is_accepted` says that the sender takes the
+        message for delivered, and can get no `ChannelFull`."""
         size = len(self.entries)
-        if size >= self.capacity and not (size < self.capacity * BURST and self.is_read(now)):
-            return False
+        if size >= self.capacity:
+            takes_burst = is_accepted or self.has_consumer or self.is_read(now)
+            if not takes_burst or size >= self.capacity * BURST:
+                return False
 
         self.entries.append(entry)
+        if self.on_first_entry and not size:
+            self.on_first_entry()
         return True
 
     def mark_gap(self, expires: float) -> None:

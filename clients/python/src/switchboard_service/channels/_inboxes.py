@@ -15,6 +15,9 @@ from ._inbox import MISSED, Entry, Event, Inbox
 CONSUMER_MARK = "!consumer."
 """Part of the name of a consumer's channel. Nothing creates such a channel again after its end."""
 
+ENTRY_COST = 1024
+"""Bytes that an entry counts beside its message."""
+
 
 @dataclass(frozen=True)
 class Limits:
@@ -40,6 +43,10 @@ class Inboxes:
 
     def find(self, name: str) -> Inbox | None:
         return self._channels.get(name)
+
+    def is_read(self, name: str) -> bool:
+        inbox = self.find(name)
+        return inbox is not None and inbox.is_read(time.monotonic())
 
     def all(self) -> list[Inbox]:
         with self._lock:
@@ -113,9 +120,10 @@ class Inboxes:
     def deliver(self, name: str, item: bytes | Event, expires: float | None = None) -> bool:
         """Like `put`, for a sender that gets no `ChannelFull`: reports the loss here."""
         with self._lock:
-            if self.put(name, item, expires):
+            inbox = self._reach(name)
+            if inbox is None or not self._put((inbox,), item, expires, is_accepted=True):
                 return True
-            self._channels[name].mark_gap(time.monotonic() + self.limits.expiry)
+            inbox.mark_gap(time.monotonic() + self.limits.expiry)
 
         self._lose("channel_full", f"the channel {name} is full", 1)
         return False
@@ -156,6 +164,17 @@ class Inboxes:
 
             self._expire(inbox, now)
             return inbox.entries.popleft() if inbox.entries else None
+
+    def take_first(self, name: str, size: int) -> list[Entry]:
+        """Takes entries until they have a size, whether the channel is read or not."""
+        entries = []
+        with self._lock:
+            inbox = self._open(name)
+            self._expire(inbox, time.monotonic())
+            while inbox.entries and size > 0:
+                entries.append(inbox.entries.popleft())
+                size -= len(entries[-1].item) + ENTRY_COST
+        return entries
 
     def put_back(self, name: str, entry: Entry) -> None:
         with self._lock:
@@ -204,16 +223,18 @@ class Inboxes:
             return inbox
         return None if CONSUMER_MARK in name else self._open(name)
 
-    def _put(self, inboxes: Collection[Inbox], item: bytes | Event, expires: float | None) -> list[Inbox]:
+    def _put(
+        self, inboxes: Collection[Inbox], item: bytes | Event, expires: float | None, is_accepted: bool = False
+    ) -> list[Inbox]:
         """Returns the full channels."""
         now = time.monotonic()
         entry = Entry(expires or now + self.limits.expiry, item)
 
         full = []
         for inbox in inboxes:
-            is_queued = inbox.put(entry, now)
+            is_queued = inbox.put(entry, now, is_accepted)
             if not is_queued and self._expire(inbox, now):
-                is_queued = inbox.put(entry, now)
+                is_queued = inbox.put(entry, now, is_accepted)
 
             if not is_queued:
                 full.append(inbox)

@@ -4,23 +4,26 @@ import asyncio
 import inspect
 import itertools
 import secrets
+import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from re import Pattern
-from typing import Any, TypeVar
+from typing import Any, Never, TypeVar
 
 import msgpack
 from channels.consumer import AsyncConsumer, get_handler_name
 from channels.exceptions import ChannelFull
-from channels.layers import BaseChannelLayer
 
 from .._errors import SwitchboardError
-from .._relay import LoopThread, RelaySettings, topic_of
+from .._pools import Authorities
+from .._relay import AdapterStatus, LoopThread, RelaySettings, status_of, topic_of
+from ._compatibility import BaseLayer, refuse_settings
 from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, pack
 from ._exchange import Exchange, owner_of
 from ._inbox import CALL, EVENTS, Inbox
 from ._inboxes import CONSUMER_MARK, Limits
 from ._member import NO_HANDLER
+from ._memberships import Membership
 
 BASE = "$channels"
 
@@ -33,7 +36,7 @@ SENDS_IN_TURN = 8
 T = TypeVar("T")
 
 
-class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
+class SwitchboardChannelLayer(BaseLayer):
     """Channel layer whose groups are topics of a cluster. Any thread and any event loop can use it.
     It works in a thread of its own, which starts at the first use, and again after a fork."""
 
@@ -45,7 +48,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         *,
         key: str | None = None,
         app: str | None = None,
-        ca: str | None = None,
+        ca: Authorities = None,
         lease: float | None = None,
         reattach: float | None = None,
         gateway: str | None = None,
@@ -54,18 +57,46 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         capacity: int = 100,
         channel_capacity: Mapping[str | Pattern[str], int] | None = None,
         on_error: Callable[[SwitchboardError], object] | None = None,
+        on_cluster_lost: Callable[[SwitchboardError], object] | None = None,
+        on_cluster_regained: Callable[[], object] | None = None,
+        deadline: float | None = None,
+        **unknown: Never,
     ) -> None:
         """The settings up to `gateway` are those of a `Registry`, and the next four those of
-        channels_redis. `on_error` gets the reports of lost messages, in the thread of the layer."""
+        channels_redis. `on_error` gets the reports of lost messages. All functions run in the
+        thread of the layer. `deadline` limits the attempts of a process that only sends."""
+        refuse_settings(unknown)
         super().__init__(expiry=expiry, capacity=capacity)
         self.group_expiry = group_expiry
         self.channel_capacity = self.compile_capacities(channel_capacity or {})
 
         self._settings = RelaySettings(
-            BASE, apis, key=key, app=app, ca=ca, lease=lease, reattach=reattach, gateway=gateway, on_error=on_error
+            BASE,
+            apis,
+            key=key,
+            app=app,
+            ca=ca,
+            lease=lease,
+            reattach=reattach,
+            gateway=gateway,
+            on_error=on_error,
+            on_cluster_lost=on_cluster_lost,
+            on_cluster_regained=on_cluster_regained,
+            deadline=deadline,
         )
+        self._was_closed = False
         self._sends = itertools.count()
         self._thread = LoopThread(partial(Exchange, self._settings, Limits(expiry, group_expiry, self.get_capacity)))
+
+    async def ready(self) -> None:
+        """Opens the session before the first consumer does. Raises `SwitchboardError` if the
+        cluster refuses the key. In an outage it returns after 3 s."""
+        await self._run(self._thread.get().check_key())
+
+    def status(self) -> AdapterStatus:
+        """Snapshot for a health check. It opens nothing."""
+        exchange = self._thread.current
+        return exchange.status() if exchange else status_of(None, None, self._was_closed)
 
     async def new_channel(self, prefix: str = "specific") -> str:
         """Makes a channel of this process. That of a consumer ends with the consumer."""
@@ -123,10 +154,10 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         topic = self._topic(group)
         exchange = self._thread.get()
         self.require_valid_channel_name(channel)
-        if "!" not in channel:
-            raise ValueError(f"{channel!r} belongs to no process: only channels of new_channel() can join a group")
 
-        if (owner := owner_of(channel)) != exchange.name:
+        if "!" not in channel:
+            await asyncio.shield(self._run(exchange.memberships.add(Membership(channel, topic), time.time_ns())))
+        elif (owner := owner_of(channel)) != exchange.name:
             await _request(exchange, pack(ADD, channel, topic.encode()), self._settings.address(owner), joins=topic)
         elif inbox := exchange.inboxes.join(channel, topic):
             await asyncio.shield(self._run(exchange.add(inbox, topic)))
@@ -137,9 +168,12 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         exchange = self._thread.get()
         self.require_valid_channel_name(channel)
 
-        if (owner := owner_of(channel)) == exchange.name:
+        if "!" not in channel:
+            exchange.soon(partial(exchange.memberships.discard, Membership(channel, topic)))
+            await _request(exchange, pack(DISCARD, channel, topic.encode()), topic)
+        elif (owner := owner_of(channel)) == exchange.name:
             exchange.discard(channel, topic)
-        elif "!" in channel:
+        else:
             await _request(exchange, pack(DISCARD, channel, topic.encode()), self._settings.address(owner))
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
@@ -160,6 +194,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
     async def close(self) -> None:
         """Sends the queued messages, and ends the session with all channels of this process. The
         next use starts anew."""
+        self._was_closed = True
         await asyncio.to_thread(self._thread.close)
 
     async def close_pools(self) -> None:
@@ -187,14 +222,15 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
 
     def _open_for_consumer(self, exchange: Exchange, prefix: str = "specific") -> Inbox:
         """The channel queues all events until its consumer is known."""
-        exchange.has_had_consumer = True
+        exchange.note_consumer()
         name = f"{prefix}.{exchange.name}{CONSUMER_MARK}{secrets.token_hex(12)}"
         return exchange.inboxes.open_for_consumer(name, EVENTS)
 
     async def _publish(self, exchange: Exchange, envelope: bytes, topic: str) -> None:
-        """A server only queues the message. Any other process may end right after the call."""
+        """A running server only queues the message. Any other process may end after the call."""
         relay = exchange.relay
-        if relay is None or not (exchange.has_had_consumer or exchange.inboxes.readers):
+        is_server = exchange.has_had_consumer or exchange.inboxes.readers
+        if relay is None or not is_server or (exchange.web_server.is_ending and relay.registry.status().healthy):
             await _request(exchange, envelope, topic)
             return
 
