@@ -97,6 +97,28 @@ for number in range(2000):
         await browser.gets("last", 1999)
         self.assertEqual(browser.events, [["last", number] for number in range(2000)])
 
+    async def test_the_emit_of_a_disconnect_handler_outlasts_uvicorn(self) -> None:
+        code = """
+import signal, sys, uvicorn
+manager = AsyncSwitchboardManager(apis, channel=channel, lease=60)
+sio = socketio.AsyncServer(async_mode="asgi", client_manager=manager, ping_interval=3600)
+sio.on("end", lambda sid: signal.raise_signal(signal.SIGTERM))
+sio.on("is healthy", lambda sid: manager.registry.session is not None)
+
+@sio.event
+async def disconnect(sid, reason):
+    await asyncio.sleep(0.05)
+    await sio.emit("state", "x" * (6 << 20), to="nobody")
+    await sio.emit("left")
+
+uvicorn.run(socketio.ASGIApp(sio), fd=int(sys.argv[1]), log_level="error", ws_ping_interval=None)
+"""
+        staying = await self.user(self.app(), unique("user"))
+        leaving = await self.browser(await self.serve("asgi", "-c", PRELUDE + code, "FD"))
+        await eventually(lambda: leaving.ask("is healthy"))
+        await leaving.send('42["end"]')
+        await staying.gets("left")
+
     async def test_a_manager_outlasts_its_event_loops(self) -> None:
         browser = await self.browser(self.app().port)
         await self.script("""

@@ -72,7 +72,7 @@ class Browser:
             async for packet in self._connection:
                 if isinstance(packet, bytes):
                     self.events[-1][-1] = packet
-                elif packet.startswith("4"):
+                elif packet.startswith("4") and packet[2:3] != "/":
                     self._take(packet[1], packet[2:].removeprefix("1-"))
 
     def _take(self, kind: str, text: str) -> None:
@@ -104,6 +104,7 @@ class App:
         """Calls of the handlers: the event, the sid, and further arguments."""
         defaults: dict[str, Any] = {
             "lease": 60,
+            "deadline": PATIENCE,
             "targeted": ["t:*"],
             "user": lambda socket: socket.session["user"],
             "on_error": self.errors.append,

@@ -1,6 +1,5 @@
 """Registration of a user between the `connect` handler and the answer to the client."""
 
-import builtins
 from collections.abc import Callable
 from typing import Any
 
@@ -8,13 +7,12 @@ from socketio import exceptions
 
 from .._relay import identity_of
 from .._reporting import log
+from .compatibility import HAS_PRE_CONNECT
 from .modes import settled
 from .peers import Peer
 from .sockets import Socket
 
 UserFunction = Callable[[Socket], object]
-
-REFUSALS = (exceptions.ConnectionRefusedError, builtins.ConnectionRefusedError)
 
 
 async def admit(server: Any, peer: Peer, user: UserFunction) -> None:
@@ -22,7 +20,7 @@ async def admit(server: Any, peer: Peer, user: UserFunction) -> None:
     `connect` handler."""
     try:
         await _register(peer, user)
-    except REFUSALS:
+    except exceptions.ConnectionRefusedError:
         await _undo(server, peer)
         raise
 
@@ -33,8 +31,11 @@ async def admit(server: Any, peer: Peer, user: UserFunction) -> None:
 async def _register(peer: Peer, user: UserFunction) -> None:
     try:
         identity = identity_of(await settled(_in_context(user, peer.socket)))
-    except REFUSALS:
+    except exceptions.ConnectionRefusedError:
         raise
+    except ConnectionRefusedError:
+        # Older releases of the framework know only their own class.
+        raise exceptions.ConnectionRefusedError("Connection refused by server") from None
     except Exception:
         log.exception("Switchboard: the function `user` has failed, so its socket is refused")
         raise _refusal("internal") from None
@@ -47,8 +48,8 @@ async def _register(peer: Peer, user: UserFunction) -> None:
 
 async def _undo(server: Any, peer: Peer) -> None:
     socket = peer.socket
-    # With `always_connect`, the server has called the handler for a client that has left.
-    if peer.is_released and server.always_connect:
+    # A server that takes the socket for connected has called the handler when the client left.
+    if peer.is_released and (server.always_connect or not HAS_PRE_CONNECT):
         return
 
     try:

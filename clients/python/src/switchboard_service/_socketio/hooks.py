@@ -1,5 +1,6 @@
 """Behaviour of both managers: the hooks by which they follow the sockets and rooms of a server."""
 
+import json
 import uuid
 from collections.abc import Callable, Iterable
 from typing import Any, TypedDict, Unpack
@@ -7,17 +8,20 @@ from typing import Any, TypedDict, Unpack
 from .._encoding import Json
 from .._errors import SwitchboardError
 from .._options import check
-from .._pools import Process, this_process
+from .._pools import Authorities, Process, this_process
 from .._registry import Registry
-from .._relay import RelaySettings
+from .._relay import AdapterStatus, RelaySettings, status_of
+from .._relay.keys import check_key
 from .admission import UserFunction, admit
+from .compatibility import HAS_PRE_CONNECT
 from .members import Member
 from .modes import Mode, settled
+from .packet_gate import awaited_joins
 from .peers import Peer
 from .publisher import Publisher
 from .routes import Routes
 from .server_state import ServerState, Setup
-from .sockets import Socket
+from .sockets import SID, Socket
 
 CHANNEL = "socketio"
 """Default channel."""
@@ -31,11 +35,24 @@ CHANNEL_LENGTH_MAX = 64
 MEMBERS_TIMEOUT = 5.0
 """Default time for a list of members, in seconds."""
 
+RELAY_OPTIONS = (
+    "key",
+    "app",
+    "ca",
+    "lease",
+    "reattach",
+    "gateway",
+    "deadline",
+    "on_error",
+    "on_cluster_lost",
+    "on_cluster_regained",
+)
+
 
 class Options(TypedDict, total=False):
     key: str | None
     app: str | None
-    ca: str | None
+    ca: Authorities
     lease: float | None
     reattach: float | None
     gateway: str | None
@@ -51,6 +68,10 @@ class Options(TypedDict, total=False):
     """Called for each socket that may have missed a message."""
     on_error: Callable[[SwitchboardError], object] | None
     """Called at most once a second for messages that may be lost."""
+    on_cluster_lost: Callable[[SwitchboardError], object] | None
+    on_cluster_regained: Callable[[], object] | None
+    deadline: float | None
+    """Seconds for the attempts of an emit without a session."""
 
 
 class Hooks:
@@ -59,21 +80,23 @@ class Hooks:
     name = "switchboard"
     server: Any
     json: Any
+    rooms: dict[str, dict[Any, Any]]
     write_only: bool
 
     def __init__(self, mode: Mode, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
         check(options, Options)
         channel = options.get("channel", CHANNEL)
-        self._framework.__init__(channel, options.get("write_only", False), options.get("logger"), options.get("json"))
+        self._framework.__init__(channel, options.get("write_only", False), options.get("logger"))
+        self.json = options.get("json") or json
 
-        names = ("key", "app", "ca", "lease", "reattach", "gateway", "on_error")
-        cluster: Any = {name: options.get(name) for name in names}
+        cluster: Any = {name: options.get(name) for name in RELAY_OPTIONS}
         settings = RelaySettings(_base_of(channel), apis, **cluster)
 
         self._setup = Setup(settings, Routes(settings, options.get("targeted", ())), mode, options.get("on_missed"))
         self._publisher = Publisher(self._setup, self.write_only)
         self._user = options.get("user")
         self._host_ids: dict[Process, str] = {}
+        self._was_closed = False
 
     @property
     def host_id(self) -> str:
@@ -89,6 +112,11 @@ class Hooks:
     def registry(self) -> Registry:
         """Registry of this process. Reading it opens the session."""
         return self._start().relay.registry
+
+    def status(self) -> AdapterStatus:
+        """Snapshot for a health check. It opens nothing."""
+        state = self._current()
+        return status_of(state.relay if state else None, self._publisher.sender.current, self._was_closed)
 
     @property
     def _framework(self) -> Any:
@@ -110,11 +138,18 @@ class Hooks:
 
     def set_server(self, server: Any) -> None:
         self._framework.set_server(server)
+        self.json = server.packet_class.json
         self._send_packet = server.eio.send_packet
-        if self.write_only or not (self._user or self._setup.routes.patterns):
+        if self.write_only:
             return
 
         expose = self._setup.mode.expose
+        self._disconnect_sockets = server._handle_eio_disconnect
+        server._handle_eio_disconnect = expose(self._end_connection)
+        server.eio.on("disconnect", server._handle_eio_disconnect)
+        if not (self._user or self._setup.routes.patterns):
+            return
+
         self._trigger = server._trigger_event
         server._trigger_event = expose(self._trigger_and_admit)
         server.eio.send_packet = self._send_or_hold
@@ -132,6 +167,10 @@ class Hooks:
         self._follow(sid, namespace, room, enters=True)
 
     def basic_leave_room(self, sid: str, namespace: str, room: Any) -> None:
+        # The room `None` is the list of sockets. The server could never disconnect one outside it.
+        if room is None and self._peer(sid, namespace):
+            return
+
         self._framework.basic_leave_room(sid, namespace, room)
         self._follow(sid, namespace, room, enters=False)
 
@@ -155,8 +194,9 @@ class Hooks:
     # Coroutines behind the methods of both managers
 
     async def _pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        add_socket = self._framework.pre_connect if HAS_PRE_CONNECT else self._framework.connect
         if self.write_only:
-            return await settled(self._framework.pre_connect(eio_sid, namespace))
+            return await settled(add_socket(eio_sid, namespace))
 
         state = await self._ready()
         try:
@@ -165,7 +205,7 @@ class Hooks:
         except KeyError:
             return None
 
-        if (sid := await settled(self._framework.pre_connect(eio_sid, namespace))) is None:
+        if (sid := await settled(add_socket(eio_sid, namespace))) is None:
             return None
 
         peer = state.add(Socket(sid, namespace, environ, sessions), eio_sid)
@@ -176,13 +216,24 @@ class Hooks:
         return sid
 
     async def _connect(self, sid: str, namespace: str) -> Any:
+        if not HAS_PRE_CONNECT:
+            return await self._pre_connect(eio_sid=sid, namespace=namespace)
+
         sid = await settled(self._framework.connect(sid, namespace))
         if peer := self._peer(sid, namespace):
             peer.kick_if_ended()
         return sid
 
     async def _enter_room(self, sid: str, namespace: str, room: Any, eio_sid: str | None) -> None:
-        await settled(self._framework.enter_room(sid, namespace, room, eio_sid=eio_sid))
+        if room != sid and (owner := self._peer(room, namespace)):
+            owner.shares_room = True
+        may_be_foreign_sid = isinstance(room, str) and SID.fullmatch(room) and room not in self.rooms.get(namespace, ())
+
+        with awaited_joins(not self._setup.mode.is_task_of("enter_room")):
+            await settled(self._framework.enter_room(sid, namespace, room, eio_sid=eio_sid))
+
+        if may_be_foreign_sid:
+            await self._publisher.announce_shared(room, namespace, self._current())
         if self._setup.routes.of_room(namespace, room) and (peer := self._peer(sid, namespace)):
             await peer.gate.joined()
 
@@ -198,6 +249,10 @@ class Hooks:
         state = self._start()
         await state.mode.wait(state.agreement.started)
         return state
+
+    async def _ready_with_key(self) -> None:
+        state = await self._ready()
+        await state.in_relay(check_key(state.relay))
 
     async def _members(self, room: Any, namespace: str | None, seconds: float) -> list[Member]:
         state = self._start()
@@ -217,6 +272,21 @@ class Hooks:
             peer.follow(room, topic, enters)
 
     # Replacements of methods of the server
+
+    async def _end_connection(self, eio_sid: str, reason: str) -> None:
+        """Ends all sockets of a client. The server stops at the first handler that fails."""
+        state = self._current()
+        gate = state.gates.get(eio_sid) if state else None
+        peers = list(gate.peers.values()) if gate else []
+        for peer in peers:
+            peer.release()
+
+        try:
+            await settled(self._disconnect_sockets(eio_sid, reason))
+        finally:
+            if state:
+                for peer in peers:
+                    state.remove(peer)
 
     async def _trigger_and_admit(self, event: str, namespace: str, *arguments: Any) -> Any:
         result = await settled(self._trigger(event, namespace, *arguments))

@@ -25,8 +25,9 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
         self._state: ServerState | None = None
 
     async def ready(self) -> None:
-        """Opens the session before the first client does. In an outage it returns after 3 s."""
-        await self._ready()
+        """Opens the session before the first client does. Raises `SwitchboardError` if the cluster
+        refuses the key. In an outage it returns after 3 s."""
+        await self._ready_with_key()
 
     async def members(
         self,
@@ -40,6 +41,7 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
 
     async def close(self) -> None:
         """Sends the waiting messages, and ends the session."""
+        self._was_closed = True
         if state := self._current():
             self._state = None
             await state.in_relay(state.close())
@@ -81,8 +83,9 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
         self._state_thread = LoopThread(self._make_state)
 
     def ready(self) -> None:
-        """Opens the session before the first client does. In an outage it returns after 3 s."""
-        run(self._ready())
+        """Opens the session before the first client does. Raises `SwitchboardError` if the cluster
+        refuses the key. In an outage it returns after 3 s."""
+        run(self._ready_with_key())
 
     def members(self, room: Any = None, namespace: str | None = None, timeout: float = MEMBERS_TIMEOUT) -> list[Member]:
         """Sockets on all servers: of a room, a list of rooms, or the namespace. Raises the
@@ -91,6 +94,7 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
 
     def close(self) -> None:
         """Sends the waiting messages, and ends the session. This also happens at exit."""
+        self._was_closed = True
         self._state_thread.close()
         self._publisher.sender.close()
 

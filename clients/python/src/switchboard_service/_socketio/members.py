@@ -32,9 +32,21 @@ class Members:
         """End of the latest message of another server that changes a room."""
         self._questions = questions
         self._sockets_in = sockets_in
+        self._open: set[asyncio.Task[list[Member]]] = set()
         questions.answerers[SUBJECT] = lambda data, _: self._local(*data)
 
     async def ask(self, namespace: str, room: Any, topics: list[str], seconds: float) -> list[Member]:
+        question = asyncio.create_task(self._ask(namespace, room, topics, seconds))
+        self._open.add(question)
+        question.add_done_callback(self._open.discard)
+        return await question
+
+    async def finish(self) -> None:
+        """Waits for the open lists, as those of the last `disconnect` handlers."""
+        if self._open:
+            await asyncio.wait(self._open)
+
+    async def _ask(self, namespace: str, room: Any, topics: list[str], seconds: float) -> list[Member]:
         try:
             async with asyncio.timeout(seconds):
                 answers = await self._questions.ask(SUBJECT, [namespace, room], topics, _is_members)

@@ -63,6 +63,11 @@ class AsyncMode:
     async def give_way(self) -> None:
         await asyncio.sleep(0)
 
+    def is_task_of(self, function: str) -> bool:
+        """Whether the current task runs only a call of this name, so that its caller may go on."""
+        task = asyncio.current_task()
+        return task is not None and getattr(task.get_coro(), "__name__", None) == function
+
     def _finished(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()):
@@ -88,6 +93,9 @@ class BlockingMode:
 
     async def give_way(self) -> None:
         time.sleep(0)  # noqa: ASYNC251
+
+    def is_task_of(self, function: str) -> bool:
+        return False
 
 
 Mode = AsyncMode | BlockingMode

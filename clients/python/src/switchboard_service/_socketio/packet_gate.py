@@ -1,12 +1,15 @@
 """Outgoing packets of one Engine.IO connection, which wait while its client must not get them.
 
-They wait for the confirmation of joins, because a client may act on any packet by asking another
-server to emit to the room. They also wait while the lease of an exclusive user has lapsed.
+They wait while the lease of an exclusive user has lapsed. They also wait for a join that nobody
+awaits, because a client may act on any packet by asking another server to emit to the room.
 """
 
+import contextlib
 import threading
 from collections import deque
+from collections.abc import Iterator
 from concurrent.futures import Future
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from .modes import settled
@@ -21,6 +24,18 @@ BYTES_MAX = 32 << 20
 PACKET_COST = 64
 """Bytes that a packet counts beside its data."""
 
+_is_awaited = ContextVar("is_awaited", default=False)
+
+
+@contextlib.contextmanager
+def awaited_joins(is_awaited: bool = True) -> Iterator[None]:
+    """Marks the joins within as awaited by their caller, so that no packet waits for them."""
+    token = _is_awaited.set(is_awaited)
+    try:
+        yield
+    finally:
+        _is_awaited.reset(token)
+
 
 class PacketGate:
     def __init__(self, state: "ServerState", eio_sid: str) -> None:
@@ -29,6 +44,7 @@ class PacketGate:
         """Sockets by namespace."""
         self.joins: set[Future[None]] = set()
         """Joins without a confirmation."""
+        self._unawaited: set[Future[None]] = set()
         self._state = state
         self._lock = threading.RLock()
         self._held: deque[Any] | None = None
@@ -40,7 +56,7 @@ class PacketGate:
 
     def holds(self, packet: Any) -> bool:
         """Keeps a packet for later, if it has to wait."""
-        if self._held is None and not self.joins and not self._fenced():
+        if self._held is None and not self._unawaited and not self._fenced():
             return False
 
         with self._lock:
@@ -58,6 +74,16 @@ class PacketGate:
         if overflows:
             self._state.mode.spawn(self._disconnect())
         return True
+
+    def begin_join(self, join: Future[None]) -> None:
+        self.joins.add(join)
+        if not _is_awaited.get():
+            self._unawaited.add(join)
+
+    def end_join(self, join: Future[None]) -> None:
+        self.joins.discard(join)
+        self._unawaited.discard(join)
+        join.set_result(None)
 
     async def joined(self) -> None:
         """Waits for the joins so far."""
@@ -83,7 +109,8 @@ class PacketGate:
 
     async def _release(self) -> None:
         while count := self._count_or_open():
-            await self.joined()
+            for join in self._unawaited.copy():
+                await self._state.mode.wait(join)
             for peer in self._fenced():
                 if not await peer.may_serve() and peer.is_fenced:
                     self.discard()

@@ -16,8 +16,8 @@ from .._registrations import Registration
 from .._relay import Identity
 from .._relay.outbox import promise
 from .modes import settled
-from .packet_gate import PacketGate
-from .sockets import Socket
+from .packet_gate import PacketGate, awaited_joins
+from .sockets import SID, Socket
 
 if TYPE_CHECKING:
     from .server_state import ServerState
@@ -42,6 +42,9 @@ class Peer:
         """Whether the `connect` handler has not accepted the socket yet."""
         self.is_admitted = False
         self.is_released = False
+        self.shares_room = not SID.fullmatch(socket.sid)
+        """Whether sockets of other servers may be in the room of this one. Those servers announce
+        that, unless the application generates IDs that they can't recognize."""
         self._is_kicked = False
         self.close_reason: CloseReason | None = None
         """Code and reason with which the cluster has refused or closed the socket."""
@@ -75,7 +78,7 @@ class Peer:
         """Passes a change of the rooms on to the directory."""
         join: Future[None] | None = promise() if enters else None
         if join:
-            self.gate.joins.add(join)
+            self.gate.begin_join(join)
         self._relay.soon(partial(self._follow, room, topic, join))
 
     def release(self) -> None:
@@ -141,7 +144,7 @@ class Peer:
         change: Callable[..., None] = manager.basic_enter_room if begins else manager.basic_leave_room
         for room in rooms:
             # The framework refuses the room of another socket, and a socket that has just left.
-            with contextlib.suppress(ValueError, KeyError):
+            with contextlib.suppress(ValueError, KeyError), awaited_joins():
                 change(self.socket.sid, self.socket.namespace, room)
 
     # Methods in the loop of the relay
@@ -182,13 +185,9 @@ class Peer:
             self._relay.leave(self._registration, topic)
 
         if join and confirmation:
-            confirmation.add_done_callback(lambda _: self._confirm(join))
+            confirmation.add_done_callback(lambda _: self.gate.end_join(join))
         elif join:
-            self._confirm(join)
-
-    def _confirm(self, join: Future[None]) -> None:
-        self.gate.joins.discard(join)
-        join.set_result(None)
+            self.gate.end_join(join)
 
     def tell_missed(self) -> None:
         if not self.is_released:

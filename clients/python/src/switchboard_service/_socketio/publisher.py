@@ -1,10 +1,12 @@
 """Messages of a manager to other servers: their receivers, and what the caller waits for."""
 
 import itertools
+from concurrent.futures import Future
 from typing import Any, NamedTuple
 
 from .._encoding import Json
-from .._relay import LoopThread, Sender
+from .._relay import LoopThread, Receipt, Sender
+from .._relay.keys import raise_refusal
 from .._relay.outbox import JOIN_TIMEOUT_MS, Outbox
 from .._waiting import running_loop
 from . import messages
@@ -30,6 +32,7 @@ class Publisher:
         self.sender = LoopThread(lambda: Sender(setup.settings))
         """Outbox of a process without a session."""
         self._setup = setup
+        self._is_write_only = write_only
         # Without a session, a process can't learn the patterns of the servers.
         self._routes_alone = setup.routes if write_only else setup.routes.only([])
         self._emits = itertools.count(1)
@@ -53,18 +56,33 @@ class Publisher:
         if isinstance(mode, BlockingMode) and running_loop() is outbox.loop:
             # This is `on_error`, whose wait would stop the relay.
             outbox.send(data, topics, falls_back=not is_reply)
+        elif state and state.web_server.is_ending and not is_reply and state.relay.registry.status().healthy:
+            await mode.wait(outbox.request(data, topics, joins))
         elif is_reply or (state and method == "emit"):
             outbox.send(data, topics, falls_back=not is_reply)
             if congestion_end := outbox.congestion():
                 await mode.wait(congestion_end)
             elif next(self._emits) % EMITS_PER_TURN == 0:
                 await mode.give_way()
-        elif state is None:
-            # Such a process may end without a warning, as a worker of Celery does.
-            await mode.wait(outbox.request(data, topics, joins))
         else:
-            # As with Redis, the change then precedes any later message of any server.
-            await mode.wait(outbox.request(data, topics, joins), CHANGE_WAIT if state.relay.is_attached else 0)
+            await self._await_receipt(outbox.request(data, topics, joins), state)
+
+    async def announce_shared(self, room: str, namespace: str, state: ServerState | None) -> None:
+        """Tells the server of a socket that the emits to its room concern other servers, too."""
+        outbox: Outbox = state.relay if state else self.sender.get()
+        topic = self._setup.routes.of_namespace(namespace)
+        await self._await_receipt(outbox.request(messages.SHARED + room.encode(), [topic]), state)
+
+    async def _await_receipt(self, receipt: Future[Receipt], state: ServerState | None) -> None:
+        if state:
+            # As with Redis, a change then precedes any later message of any server.
+            await self._setup.mode.wait(receipt, CHANGE_WAIT if state.relay.is_attached else 0)
+            return
+
+        # Such a process may end without a warning, as a worker of Celery does.
+        await self._setup.mode.wait(receipt)
+        if self._is_write_only:
+            raise_refusal(receipt.result().error)
 
     def _route(self, message: Json, state: ServerState | None) -> _Route:
         routes = self._setup.routes
@@ -84,5 +102,8 @@ class Publisher:
 
 def _is_local(message: Json, state: ServerState) -> bool:
     """Whether a message is for one socket of this process, so that no other one needs it."""
-    sid = message["room"] if message["method"] == "emit" else message.get("sid")
-    return state.find(sid, message["namespace"]) is not None
+    if message["method"] != "emit":
+        return state.find(message.get("sid"), message["namespace"]) is not None
+
+    peer = state.find(message["room"], message["namespace"])
+    return peer is not None and not peer.shares_room

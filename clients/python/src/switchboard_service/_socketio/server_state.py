@@ -8,17 +8,19 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from .._frameworks import WebServer
 from .._relay import Relay, RelaySettings
 from .._relay.losses import INTERVAL
 from .._relay.outbox import promise
 from .._reporting import log
 from . import messages
 from .agreement import Agreement
+from .compatibility import LISTS_ARGUMENTS, emit_from_wire
 from .fanout import Fanout
 from .inbox import Inbox
 from .members import Members
 from .modes import Mode, Work, settled
-from .packet_gate import PacketGate
+from .packet_gate import PacketGate, awaited_joins
 from .peers import Peer
 from .questions import Questions
 from .routes import Routes
@@ -53,6 +55,7 @@ class ServerState:
         self.peers: dict[str, Peer] = {}
         self.gates: dict[str, PacketGate] = {}
         self.has_exclusives = False
+        self.web_server = WebServer()
 
         self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
         self._questions = Questions(self.relay)
@@ -69,6 +72,7 @@ class ServerState:
         """Sockets that may have missed messages, for the next line of the log."""
 
     async def close(self) -> None:
+        await self.members.finish()
         await self.relay.close()
         self.agreement.close()
         self.inbox.close()
@@ -87,9 +91,10 @@ class ServerState:
             self.peers[socket.sid] = peer
             gate.peers[socket.namespace] = peer
 
-        peer.follow(None, self.routes.of_namespace(socket.namespace), enters=True)
-        if topic := self.routes.of_room(socket.namespace, socket.sid):
-            peer.follow(socket.sid, topic, enters=True)
+        with awaited_joins():
+            peer.follow(None, self.routes.of_namespace(socket.namespace), enters=True)
+            if topic := self.routes.of_room(socket.namespace, socket.sid):
+                peer.follow(socket.sid, topic, enters=True)
         return peer
 
     def find(self, sid: object, namespace: str) -> Peer | None:
@@ -145,6 +150,8 @@ class ServerState:
             self._questions.take(data)
         elif kind == messages.PLAIN and self.has_room():
             self.inbox.put(partial(self._handle, data), len(data))
+        elif kind == messages.SHARED and (peer := self.peers.get(data[1:].decode())):
+            peer.shares_room = True
         elif kind in (messages.ROOMS, messages.JOIN) and self.has_room():
             change: Future[None] = promise()
             self.members.latest_change = change
@@ -166,6 +173,8 @@ class ServerState:
                 return None
             if self._fanout and self._fanout.takes(message):
                 return self._fanout.emit(message)
+            if not LISTS_ARGUMENTS:
+                message = emit_from_wire(message)
         return self._dispatch(message)
 
     def _may_have_members(self, namespace: str, room: object) -> bool:
@@ -181,7 +190,8 @@ class ServerState:
     async def _change_rooms(self, data: bytes, joins: list[Future[None]], change: Future[None]) -> None:
         try:
             message = messages.decode(data, self.manager.json)
-            await settled(self._dispatch(message))
+            with awaited_joins():
+                await settled(self._dispatch(message))
             if peer := self.find(message.get("sid"), message["namespace"]):
                 joins += peer.gate.joins.copy()
         finally:

@@ -1,7 +1,11 @@
 """Socket as the functions of an application see it."""
 
+import re
 from dataclasses import dataclass, field
 from typing import Any
+
+SID = re.compile(r"[A-Za-z0-9_-]{20}")
+"""Form of the IDs that Engine.IO generates."""
 
 
 @dataclass(eq=False)

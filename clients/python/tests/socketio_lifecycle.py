@@ -1,0 +1,149 @@
+"""Tests of python-socketio: the ends of sockets and of managers, odd rooms, and the status."""
+
+import asyncio
+import logging
+import threading
+import uuid
+from typing import Any
+
+from kit import PATIENCE, eventually, unique
+from socketio_kit import App, Browser, ManagerTest
+
+# Engine.IO logs the failure of a handler.
+logging.getLogger("engineio.server").setLevel(logging.CRITICAL)
+
+
+class AsyncLifecycleTest(ManagerTest):
+    async def is_offline(self, name: str) -> None:
+        await self.becomes(lambda: self.service.user(name), False, lambda user: user.online)
+
+    async def test_a_socket_keeps_its_user_without_any_room(self) -> None:
+        app = self.app()
+        name = unique("user")
+        room = unique("t:room")
+        browser = await self.user(app, name)
+        for left in *app.sio.rooms(browser.sid), None:
+            await app.run(app.sio.leave_room, browser.sid, left)
+        await app.run(app.sio.close_room, None)
+
+        await app.enter(browser, room)
+        await self.app().emit("news", to=room)
+        await browser.gets("news")
+
+        await self.service.disconnect(name, timeout=30)
+        await eventually(lambda: browser.is_disconnected and not app.manager.rooms)
+
+    async def test_a_user_goes_offline_although_the_handler_of_another_namespace_fails(self) -> None:
+        name = unique("user")
+        app = self.app(user=lambda socket: name if socket.namespace == "/chat" else None)
+        app.sio.on("disconnect", lambda *_: 1 / 0)
+        browser = await self.browser(app.port)
+        await browser.send("40/chat,")
+        await self.becomes(lambda: self.service.user(name), True, lambda user: user.online)
+
+        await browser.close()
+        await self.is_offline(name)
+        await eventually(lambda: not app.manager._current().peers)
+
+    async def test_two_sockets_that_enter_a_room_together_hear_of_each_other(self) -> None:
+        apps = [self.app(), self.app()]
+        browsers = [await self.browser(app.port) for app in apps]
+        await eventually(lambda: all(app.manager._current().agreement.routes.patterns for app in apps))
+
+        async def greet(app: App, browser: Browser, room: str) -> None:
+            app.manager.basic_enter_room(browser.sid, "/", room)
+            await app.emit("peer", room, to=room, skip_sid=browser.sid)
+
+        rooms = {unique("t:room") for _ in range(10)}
+        for room in rooms:
+            await asyncio.gather(greet(apps[0], browsers[0], room), greet(apps[1], browsers[1], room))
+        await eventually(
+            lambda: {room for one in browsers for _, room in one.events} == rooms or any(app.missed for app in apps)
+        )
+
+    async def test_a_local_emit_does_not_wait_for_a_join(self) -> None:
+        wire = await self.relay()
+        app = self.app(wire.url)
+        room = unique("t:room")
+        browser = await self.user(app, unique("user"))
+
+        wire.hold()
+        entering = asyncio.create_task(app.enter(browser, room))
+        await eventually(lambda: room in app.sio.rooms(browser.sid))
+        await app.emit("local", to=room)
+        self.assertIsNone(app.manager._current().peers[browser.sid].gate._held)
+        await browser.gets("local")
+
+        wire.resume()
+        await entering
+
+    async def test_a_socket_enters_the_room_of_a_socket_of_another_server(self) -> None:
+        of_host = self.app()
+        of_guest = self.app()
+        host = await self.user(of_host, unique("user"))
+        guest = await self.user(of_guest, unique("user"))
+        await of_guest.enter(guest, str(host.sid))
+        # On a machine that stands still, `enter_room` can return before the notice has arrived.
+        await eventually(lambda: of_host.manager._current().peers[host.sid].shares_room)
+
+        await of_host.emit("start", to=host.sid)
+        await asyncio.gather(host.gets("start"), guest.gets("start"))
+
+    async def test_a_room_can_be_a_uuid(self) -> None:
+        app = self.app()
+        room: Any = uuid.uuid4()
+        browser = await self.user(app, unique("user"))
+        await app.enter(browser, room)
+
+        sender = self.app()
+        await sender.emit("one", to=room)
+        await sender.emit("list", to=[room, "other"])
+        await asyncio.gather(browser.gets("one"), browser.gets("list"))
+
+    async def test_a_question_and_an_emit_outlast_the_close_of_their_manager(self) -> None:
+        ending = self.app()
+        other = self.app()
+        browser = await self.user(other, unique("user"))
+        is_asked = threading.Event()
+
+        async def answer_late(*_: object) -> list[object]:
+            is_asked.set()
+            await eventually(lambda: not ending.manager._current())
+            # A `close` that waits for no answer ends the session meanwhile.
+            await asyncio.sleep(0.5)
+            return [[browser.sid, None]]
+
+        other.manager._current()._questions.answerers["members"] = answer_late
+        question = asyncio.create_task(ending.run(ending.manager.members, timeout=PATIENCE))
+        await eventually(is_asked.is_set)
+        await ending.run(ending.manager.close)
+        self.assertEqual([member.sid for member in await question], [browser.sid])
+
+        await ending.emit("left")
+        await browser.gets("left")
+
+    async def test_the_status_and_the_events_follow_the_cluster(self) -> None:
+        wire = await self.relay()
+        events = list[str]()
+        app = self.app(
+            wire.url,
+            on_cluster_lost=lambda _: events.append("lost"),
+            on_cluster_regained=lambda: events.append("regained"),
+        )
+        status = app.manager.status
+        self.assertEqual(status().state, "connecting")
+        await self.warm_up(app)
+        await eventually(lambda: status().healthy and status().registrations == 1)
+
+        wire.hold()
+        wire.cut()
+        await eventually(lambda: events[-1:] == ["lost"] and status().state == "disconnected")
+
+        wire.resume()
+        await eventually(lambda: events[-1] == "regained" and status().healthy)
+        await app.run(app.manager.close)
+        self.assertEqual(status().state, "closed")
+
+
+class BlockingLifecycleTest(AsyncLifecycleTest):
+    is_async = False
