@@ -34,6 +34,9 @@ RELEASED_API = os.environ.get("RELEASED_API")
 
 TIMES: dict[str, Any] = {"deadline": 2 * PATIENCE, "attempt": PATIENCE}
 
+QUICK: dict[str, Any] = {"consistency": "cached", "timeout": 30}
+"""Options with which a busy machine causes neither `stale` nor a timeout of the write."""
+
 Answer = tuple[int, Any]
 """Status, and the body or its parts."""
 
@@ -124,8 +127,7 @@ class Client:
 
 
 def to(user: str, data: object = 1, **options: Any) -> Push:
-    """Push whose outcome is not `stale` after a late read on a busy machine."""
-    return lambda service: service.push_to_user(user, data, **{"consistency": "cached", **options})
+    return lambda service: service.push_to_user(user, data, **QUICK | options)
 
 
 def burst(user: str, count: int) -> list[Push]:
@@ -173,6 +175,9 @@ class LineByLine:
 
 
 class Case(unittest.TestCase):
+    def setUp(self) -> None:
+        self.enterContext(patch.object(_gathering, "TIMEOUT_MS", QUICK["timeout"] * 1000))
+
     def proxy(self, answer: Callable[[Seen], Answer] = Seen.forward) -> Proxy:
         proxy = self.enterContext(Proxy(answer))
         threading.Thread(target=proxy.serve_forever, args=[0.01]).start()
@@ -206,7 +211,7 @@ class Tasks(Case):
         proxy = self.serve()
         client = self.client()
         pushes = burst(client.user, 64)
-        pushes[7] = lambda service: service.push_to_connection(client.connection, 7, consistency="cached")
+        pushes[7] = lambda service: service.push_to_connection(client.connection, 7, **QUICK)
         results = self.together(pushes)
         self.assertEqual((proxy.sizes(), outcomes(results)), ([64], {"delivered"}))
         arrived = [(frame["data"], frame["id"]) for frame in client.pushes()]
@@ -266,7 +271,7 @@ class Tasks(Case):
             to(user, {"a": '"🙂'}, event="e", idempotency_key="clé 🙂"),
             to(user, b"\0\xff", idempotency_key=" padded "),
             to(user, None, exclude=[client.connection], idempotency_key="exclude"),
-            lambda service: service.push_to_connection("no such", 1, consistency="cached"),
+            lambda service: service.push_to_connection("no such", 1, **QUICK),
             to('a/../b "🙂"'),
             to("long" * 100),
             to(user, exclude=["wrong"]),
@@ -302,12 +307,13 @@ class Tasks(Case):
 
     def test_pushes_that_wait_for_different_things_do_not_share_a_request(self) -> None:
         proxy = self.serve()
+        self.enterContext(patch.object(_gathering, "MARGIN", PATIENCE / 2))
         alone: list[Push] = [
             to("nobody", ack="client"),
-            to("nobody", timeout=2.001),
+            to("nobody", timeout=QUICK["timeout"] + 0.001),
             to("nobody", "x" * 8192),
-            to("nobody", deadline=2.4),
-            lambda service: service.push_to_topic("nowhere", 1, ack="none", rate_per_s=10),
+            to("nobody", deadline=PATIENCE / 4),
+            lambda service: service.push_to_topic("nowhere", 1, ack="none", rate_per_s=10, **QUICK),
             lambda service: service.broadcast(1, devices=["none"]),
         ]
         apart: list[Push] = [
@@ -317,9 +323,9 @@ class Tasks(Case):
             to("nobody", store=True),
             to("nobody", consistency="linearizable"),
             to("nobody", deadline=PATIENCE - 0.001),
-            lambda service: service.push_to_topic("nowhere", 1),
-            lambda service: service.push_to_topic("elsewhere", 1),
-            lambda service: service.push_to_topic(uuid.uuid4().hex, 1, store=False),
+            lambda service: service.push_to_topic("nowhere", 1, **QUICK),
+            lambda service: service.push_to_topic("elsewhere", 1, **QUICK),
+            lambda service: service.push_to_topic(uuid.uuid4().hex, 1, store=False, **QUICK),
         ]
         self.together((alone + apart) * 2)
         self.assertEqual(sorted(proxy.sizes()), [1] * 2 * len(alone) + [2] * len(apart))
@@ -357,10 +363,19 @@ class Tasks(Case):
     def test_a_silent_process_ends_each_call_at_its_deadline(self) -> None:
         gate = self.gate()
         proxy = self.serve(lambda _: (gate.wait(), (502, b""))[1])
-        began = time.monotonic()
-        results = self.together([to("nobody", timeout=0.1, deadline=0.9)] * 2)
-        self.assertEqual((outcomes(results), proxy.sizes()[0]), ({"unknown"}, 2))
-        self.assertTrue(0.99 < time.monotonic() - began < PATIENCE)
+        clock = time.monotonic
+
+        async def run() -> None:
+            pushes = asyncio.create_task(in_tasks(self.service, [to("nobody", timeout=1, deadline=PATIENCE)] * 2))
+            self.assertTrue(await asyncio.to_thread(proxy.arrivals.acquire, timeout=PATIENCE))
+            self.assertFalse(pushes.done())
+
+            # The deadline passes only after the request has arrived.
+            with patch("time.monotonic", lambda: clock() + PATIENCE + 1):
+                self.assertEqual(outcomes(await asyncio.wait_for(pushes, PATIENCE / 2)), {"unknown"})
+
+        self.runner.run(run())
+        self.assertEqual(proxy.sizes(), [2])
 
     def test_a_cancellation_ends_only_its_call_and_the_last_one_ends_the_request(self) -> None:
         gate = self.gate()
@@ -444,7 +459,7 @@ class Threads(Case):
         proxy = self.proxy()
         client = self.client()
         service = Service(proxy.url, **TIMES)
-        with ThreadPoolExecutor(64) as threads:
+        with patch.object(_gathering, "HOLD", PATIENCE), ThreadPoolExecutor(64) as threads:
             ids = [result.id for result in threads.map(lambda push: push(service), burst(client.user, 640))]
         self.assertEqual(sorted((frame["data"], frame["id"]) for frame in client.pushes()), list(enumerate(ids)))
         self.assertLess(len(proxy.seen), 640)

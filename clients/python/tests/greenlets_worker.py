@@ -27,7 +27,7 @@ def main() -> None:
         return channel
 
     async def send(number: int) -> None:
-        sending = asyncio.create_task(SwitchboardChannelLayer(api).group_send(group, {"number": number}))
+        sending = asyncio.create_task(SwitchboardChannelLayer(api, deadline=600).group_send(group, {"number": number}))
         while not sending.done():
             await asyncio.sleep(0)
             # Any blocking call lets the greenlet of the layer run in the middle of this task.
@@ -35,8 +35,7 @@ def main() -> None:
         await sending
 
     channel = async_to_sync(join)()
-    relay = receiver._thread.get().relay
-    while relay and group not in relay._session.topics.confirmed:
+    while not receiver.status().healthy or receiver.status().pending_changes:
         time.sleep(0.05)
 
     for number in range(5):

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
+from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, confirmed, eventually, unique
 from websockets.asyncio.client import ClientConnection, connect
 
 from switchboard_service import Registration, Registry, Service
@@ -104,6 +104,7 @@ class Starts(unittest.TestCase):
         async def in_thread() -> None:
             registration = await hold(registry, ann)
             assert await registry.join(registration, room)
+            await confirmed(registry)
             await registry.push_to_topic(room, 1, **PATIENT)
             registry.leave(registration, room)
             await registry.push_to_topic(room, 2, **PATIENT)
@@ -112,7 +113,8 @@ class Starts(unittest.TestCase):
         with asyncio.Runner() as runner:
             runner.run(asyncio.wait_for(registry.ready(), PATIENCE))
             runner.run(asyncio.to_thread(asyncio.run, in_thread()))
-        self.assertEqual((ann.data, self.gateways(ann)), ([1], []))
+            runner.run(eventually(lambda: not self.gateways(ann)))
+        self.assertEqual(ann.data, [1])
 
 
 class Example(ClusterTest):

@@ -56,6 +56,11 @@ async def eventually(condition: Callable[[], Any]) -> Any:
         await pause_since(began)
 
 
+async def confirmed(registry: Registry) -> None:
+    """Waits until the directory has all changes of a registry."""
+    await eventually(lambda: not registry.status().pending_changes)
+
+
 async def run_script(name: str, *arguments: str) -> str:
     """Runs a script of this folder in a new interpreter, and returns all its output."""
     command = sys.executable, str(Path(__file__).with_name(name)), *arguments
@@ -187,7 +192,12 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(found, expected)
 
     def registry(self, apis: str | list[str] = APIS, **settings: Any) -> Registry:
-        registry = Registry(apis, **{"lease": 60, **settings})
+        settings.setdefault("lease", 60)
+        if "deliver_url" not in settings:
+            # A busy machine can need more than the default time to replace a stream.
+            settings.setdefault("reattach", settings["lease"])
+
+        registry = Registry(apis, **settings)
         self.addAsyncCleanup(registry.close)
         return registry
 
@@ -203,6 +213,11 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
             self.assertTrue(await registry.registered(registration))
             for topic in topics:
                 self.assertTrue(await registry.join(registration, topic))
+
+        # A slow `join` returns before its confirmation, and a task then calls `missed`.
+        await confirmed(registry)
+        await asyncio.sleep(0)
+        client.misses = 0
         return registration
 
     async def get(self, path: str) -> Any:

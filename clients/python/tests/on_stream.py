@@ -33,7 +33,7 @@ class Topics(ClusterTest):
         self.assertEqual(one.messages, [{"data": 1, "topic": b}, {"data": b"\xff", "topic": b}])
         self.assertEqual(inbox, [{"event": "e", "data": 3}, {"data": b"\x00"}])
         await registry.close()
-        self.assertEqual((await self.service.push_to_session(session, 5, **PATIENT)).outcome, "offline")
+        await self.becomes(lambda: self.service.push_to_session(session, 5), "offline", lambda result: result.outcome)
 
     async def test_the_cluster_counts_lists_and_changes_the_subscribers(self) -> None:
         registry = self.registry()

@@ -24,4 +24,4 @@ def _numbers(version: object) -> "list[int]":
 # The modules tell their versions also in a bundle without the metadata of packages.
 require("Python", platform.python_version(), "3.11")
 require("httpx", getattr(httpx, "__version__", None), "0.21")
-require("websockets", websockets.version.version, "11")
+require("websockets", websockets.version.version, "12")

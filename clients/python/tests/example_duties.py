@@ -1,0 +1,23 @@
+"""Duties of the examples in production, by `duties.js` of the conformance suite."""
+
+import os
+import shlex
+import subprocess
+import unittest
+from pathlib import Path
+
+COPIES = Path(os.environ["EXAMPLE"]).parents[2]
+
+
+class Duties(unittest.TestCase):
+    def check(self, example: str, variables: str = "", *duties: str) -> None:
+        folder = shlex.quote(str(COPIES / "examples" / example))
+        server = f"env {variables} {folder}/.venv/bin/python {folder}/server.py"
+        script = COPIES / "clients/conformance/duties.js"
+        subprocess.run(["node", script, "--path", "/ws", "--server", server, *duties], check=True)
+
+    def test_the_example_for_fastapi_has_all_four(self) -> None:
+        self.check("own-servers/fastapi")
+
+    def test_the_example_with_a_deliver_url_has_a_write_deadline(self) -> None:
+        self.check("python", "SWITCHBOARD_API=$SWITCHBOARD_APIS NAME=chat-$HOST", "write")
