@@ -108,6 +108,22 @@ export async function worker(fleet, transcript) {
   await stage.act('jobs from before and after the start of the worker', sender);
 }
 
+/**
+ * A command sends a job and adds its channel to a group, and ends before any worker reads.
+ * @type {Script}
+ */
+export async function lateWorker(fleet, transcript) {
+  const stage = new Stage(fleet, transcript);
+  const channel = fleet.name('jobs');
+  const group = fleet.name('group');
+  const [a, b] = await stage.trio();
+
+  await stage.emit('a command', ['send', channel, '1'], ['group_add', group, channel]);
+  await stage.act('its job', b, ['receive', channel]);
+  await stage.act('to the group', a, ['group_send', group, '2']);
+  await stage.act('the job of the group', b, ['receive', channel], ['group_discard', group, channel]);
+}
+
 /** @type {Script} */
 export async function emitter(fleet, transcript) {
   const stage = new Stage(fleet, transcript);

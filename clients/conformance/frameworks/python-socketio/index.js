@@ -3,7 +3,7 @@ import { python } from '../engine/commands.js';
 import { members, membersOfAbsent } from './members.js';
 import { connect } from './peer.js';
 import { random } from './random.js';
-import { calls, job, order, payloads, races, remoteChanges, roomNames, rooms } from './scripts.js';
+import { calls, job, order, payloads, races, remoteChanges, roomNames, rooms, sidRooms } from './scripts.js';
 
 /** Kinds of the three servers. The faults block the second one, which threads would not notice. */
 const [MODES, OTHER_MODES] = ['threading,asyncio,gevent', 'asyncio,gevent,threading'];
@@ -17,7 +17,18 @@ export default {
     plain: { MODES, TARGETED: '', USERS: '' },
     targeted: { MODES: OTHER_MODES, TARGETED: '*', USERS: 'yes' },
   },
-  scripts: { rooms, 'room-names': roomNames, payloads, order, calls, 'remote-changes': remoteChanges, races, job },
+  scripts: {
+    rooms,
+    'room-names': roomNames,
+    'sid-rooms': sidRooms,
+    payloads,
+    order,
+    calls,
+    'remote-changes': remoteChanges,
+    races,
+    job,
+  },
+  unreleased: ['sid-rooms'],
   random,
   checks: { members },
   connect,

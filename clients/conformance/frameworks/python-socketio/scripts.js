@@ -61,6 +61,20 @@ export async function roomNames(fleet, transcript) {
   await stage.step('a', emit('many', { room: many }), emit('last', { room: many.slice(44) }));
 }
 
+/**
+ * The sid of a host names the room of its guests, and sockets leave their own rooms.
+ * @type {Script}
+ */
+export async function sidRooms(fleet, transcript) {
+  const stage = await Stage.open(fleet, transcript);
+  for (const [index, server] of SERVERS.entries()) {
+    const room = stage.sid(`${server}1`);
+    await stage.join({ [`${SERVERS[(index + 1) % 3]}2`]: [room] });
+    await stage.step(server, emit('with the host', { room }));
+    await stage.step(server, { method: 'leave_room', sid: room, room }, emit('without the host', { room }));
+  }
+}
+
 /** @type {Script} */
 export async function payloads(fleet, transcript) {
   const stage = await Stage.open(fleet, transcript);
