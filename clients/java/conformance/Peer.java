@@ -30,6 +30,8 @@ import switchboard.service.Receiver;
 import switchboard.service.RegisterOptions;
 import switchboard.service.Registration;
 import switchboard.service.Registry;
+import switchboard.service.Status;
+import switchboard.service.Trace;
 
 /** One client of the server under test, with the protocol of clients/conformance/README.md. */
 final class Peer implements Client.WithCalls {
@@ -40,12 +42,16 @@ final class Peer implements Client.WithCalls {
     private static final int CODE_INVALID = 1008;
 
     private final Registry registry;
+    private final List<String> events;
     private final Wire wire;
     private final Map<String, CompletableFuture<JsonNode>> calls = new ConcurrentHashMap<>();
+    private final CompletableFuture<Void> closed = new CompletableFuture<>();
     private Registration registration;
+    private volatile boolean isBlocked;
 
-    Peer(Registry registry, Wire wire) {
+    Peer(Registry registry, List<String> events, Wire wire) {
         this.registry = registry;
+        this.events = events;
         this.wire = wire;
     }
 
@@ -66,6 +72,7 @@ final class Peer implements Client.WithCalls {
                 handle(JSON.readTree(message));
             }
         } finally {
+            closed.complete(null);
             peers.remove(this);
             registry.unregister(registration);
         }
@@ -121,6 +128,14 @@ final class Peer implements Client.WithCalls {
             case "call" -> registry.call(command.path("user").asText(), callOf(command))
                     .thenAccept(result -> describe(result, done));
             case "serve" -> registry.mayServe(registration).thenAccept(may -> done.put("may", may));
+            case "status" -> {
+                describe(registry.status(), done);
+                yield CompletableFuture.completedFuture(null);
+            }
+            case "block" -> {
+                isBlocked = true;
+                yield CompletableFuture.completedFuture(null);
+            }
             default -> throw new IllegalArgumentException("unknown command");
         };
     }
@@ -152,6 +167,12 @@ final class Peer implements Client.WithCalls {
                 .waitFor(Duration.ofMillis(command.path("wait_ms").asLong()));
         JsonNode timeout = command.path("timeout_ms");
         return timeout.isNumber() ? call.timeout(Duration.ofMillis(timeout.asLong())) : call;
+    }
+
+    private void describe(Status status, ObjectNode done) {
+        ObjectNode fields = JSON.valueToTree(status);
+        done.set("status", fields.put("state", status.state().name().toLowerCase(Locale.ROOT)));
+        done.set("events", JSON.valueToTree(List.copyOf(events)));
     }
 
     private static void describe(CallResult result, ObjectNode done) {
@@ -189,7 +210,7 @@ final class Peer implements Client.WithCalls {
 
     /** Passes on a push to the session. */
     void tell(Message message) {
-        queue(frame("message").put("event", message.event()).set("data", message.data()));
+        queue(frame("message", message.trace()).put("event", message.event()).set("data", message.data()));
     }
 
     /** Closes the socket after the writes that wait. */
@@ -200,10 +221,15 @@ final class Peer implements Client.WithCalls {
 
     @Override
     public boolean push(Message message) throws IOException {
+        if (isBlocked) {
+            closed.join();
+            return false;
+        }
+
         if (message.isBinary()) {
             return wire.write(Wire.BINARY, message.bytes());
         }
-        return write(frame("push").put("event", message.event()).put("topic", message.topic())
+        return write(frame("push", message.trace()).put("event", message.event()).put("topic", message.topic())
                 .putPOJO("from", message.from())
                 .putRawValue("data", new RawValue(message.json())));
     }
@@ -227,7 +253,7 @@ final class Peer implements Client.WithCalls {
         CompletableFuture<JsonNode> answer = new CompletableFuture<>();
         calls.put(call.id(), answer);
 
-        write(frame("call").put("id", call.id()).put("event", call.event())
+        write(frame("call", call.trace()).put("id", call.id()).put("event", call.event())
                 .putRawValue("data", new RawValue(call.json())));
         call.aborted().thenRun(() -> {
             calls.remove(call.id());
@@ -238,6 +264,13 @@ final class Peer implements Client.WithCalls {
 
     private static ObjectNode frame(String type) {
         return JSON.createObjectNode().put("type", type);
+    }
+
+    private static ObjectNode frame(String type, Trace trace) {
+        if (trace == null) {
+            return frame(type);
+        }
+        return frame(type).put("traceparent", trace.traceparent()).put("tracestate", trace.tracestate());
     }
 
     private void queue(ObjectNode frame) {

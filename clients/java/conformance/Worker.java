@@ -6,8 +6,10 @@ import java.net.StandardSocketOptions;
 import java.net.URI;
 import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import switchboard.service.Registry;
 
 /** One process of the server under test. */
@@ -16,7 +18,10 @@ public final class Worker {
     private static final int CODE_RESTART = 1012;
 
     private final Set<Peer> peers = ConcurrentHashMap.newKeySet();
+    private final List<String> events = new CopyOnWriteArrayList<>();
     private final Registry registry = settings()
+            .onClusterLost(error -> events.add("lost"))
+            .onClusterRegained(() -> events.add("regained"))
             .onDrain(() -> peers.forEach(peer -> peer.leave(CODE_RESTART)))
             .onMessage(message -> peers.forEach(peer -> peer.tell(message)))
             .build();
@@ -52,7 +57,7 @@ public final class Worker {
 
     private void serve(Socket socket) {
         try (socket) {
-            new Peer(registry, new Wire(socket)).serve(peers);
+            new Peer(registry, events, new Wire(socket)).serve(peers);
         } catch (IOException gone) {
             // The peer has unregistered itself.
         } catch (NoSuchAlgorithmException error) {

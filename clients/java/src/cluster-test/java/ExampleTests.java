@@ -1,9 +1,20 @@
 import java.util.ArrayList;
 import java.util.List;
+import switchboard.service.Disconnect;
 import switchboard.service.Registry;
 
 /** The server in examples/own-servers/java, beside another process with the same room. */
 final class ExampleTests extends Fixture {
+    void theChatHasTheDutiesOfAServerInProduction() throws Exception {
+        String server = "java " + System.getProperty("example.flags") + " Chat";
+        ProcessBuilder command = new ProcessBuilder("node", System.getProperty("example.duties"), "--server", server);
+        command.directory(folder().toFile()).redirectOutput(ProcessBuilder.Redirect.INHERIT);
+        command.environment().put("CLASSPATH", System.getProperty("example.classpath"));
+
+        // Each wait of the script has its own deadline.
+        equal(0, start(command).waitFor());
+    }
+
     void theChatSharesItsUsersAndRooms() throws Exception {
         List<String> words = new ArrayList<>(List.of(("java " + System.getProperty("example.flags")).split(" ")));
         words.addAll(List.of("-cp", System.getProperty("example.classpath"), "Chat"));
@@ -27,7 +38,7 @@ final class ExampleTests extends Fixture {
         equal(7, browser.next("event", "test").path("data").asInt());
         owned(Browser.open(url + "?user=" + unique("eve") + "&room=" + "r".repeat(200))).next("closed", "1008");
 
-        Browser.post(APIS[0] + "/v1/users/" + alice + "/disconnect", "{\"code\":4321}");
+        await(service.disconnect(alice, Disconnect.defaults().code(4321)));
         browser.next("closed", "4321");
     }
 }

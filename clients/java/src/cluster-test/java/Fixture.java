@@ -16,10 +16,10 @@ import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.logging.Handler;
 import java.util.logging.LogRecord;
@@ -41,7 +41,7 @@ abstract class Fixture {
     private static final Logger LOGGER = Logger.getLogger("switchboard");
     private static final double SLOWNESS =
             Double.parseDouble(System.getenv().getOrDefault("SWITCHBOARD_TEST_SLOWNESS", "3"));
-    private static final Duration WAIT = Duration.ofSeconds(Math.round(40 * SLOWNESS));
+    static final Duration WAIT = Duration.ofSeconds(Math.round(40 * SLOWNESS));
     private static final long POLL_MS = 50;
 
     /** Lines that the library has logged during this test. */
@@ -161,9 +161,13 @@ abstract class Fixture {
     /** First line of the output that has this start. */
     static String lineOf(Process process, String start) throws Exception {
         BufferedReader output = process.inputReader();
-        return await(CompletableFuture.supplyAsync(
-                () -> output.lines().filter(line -> line.startsWith(start)).findFirst().orElseThrow(),
-                task -> new Thread(task).start()));
+        return await(inThread(() -> output.lines().filter(line -> line.startsWith(start)).findFirst().orElseThrow()));
+    }
+
+    static <T> Future<T> inThread(Callable<T> action) {
+        FutureTask<T> task = new FutureTask<>(action);
+        new Thread(task).start();
+        return task;
     }
 
     static String unique(String name) {

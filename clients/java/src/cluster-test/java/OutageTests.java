@@ -1,12 +1,16 @@
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import switchboard.service.Push;
 import switchboard.service.PushResult;
 import switchboard.service.PushResult.Outcome;
 import switchboard.service.Registration;
 import switchboard.service.Registry;
+import switchboard.service.Status;
 
 /** Queues of a registry that is cut off from its cluster. */
 final class OutageTests extends Fixture {
@@ -27,6 +31,32 @@ final class OutageTests extends Fixture {
         registry.close();
         await(closing);
         equal(Outcome.UNAVAILABLE, await(waiting.get(0)).outcome());
+    }
+
+    void listenersThatThrowStillHearOfEachLossAndRecovery() throws Exception {
+        Relay relay = owned(new Relay(APIS[0]));
+        BlockingQueue<String> events = new LinkedBlockingQueue<>();
+        Consumer<String> note = event -> {
+            events.add(event);
+            throw new IllegalStateException("a faulty listener");
+        };
+        Registry registry = owned(settings(relay.url).onClusterLost(error -> note.accept(error.code()))
+                .onClusterRegained(() -> note.accept("regained")).build());
+        equal(Status.State.CONNECTING, registry.status().state());
+        await(registry.ready());
+
+        for (int outage = 0; outage < 2; outage++) {
+            relay.cut();
+            equal("unavailable", next(events));
+            equal(Status.State.DISCONNECTED, registry.status().state());
+
+            relay.mode = Relay.Mode.OPEN;
+            equal("regained", next(events));
+            check(registry.status().healthy(), "the registry is healthy");
+        }
+
+        registry.close();
+        equal(Status.State.CLOSED, registry.status().state());
     }
 
     void churnInAnOutageLeavesNothingQueued() throws Exception {
@@ -53,7 +83,7 @@ final class OutageTests extends Fixture {
         await(socket.missed);
         equal(1, await(service.pushToTopic(topic, patient(0))).delivered());
         logs("connected again");
-        check(relay.bytesSent.get() < 30_000, "the churn is not sent: " + relay.bytesSent + " bytes");
+        check(relay.sent.length() < 30_000, "the churn is not sent: " + relay.sent.length() + " bytes");
     }
 
     void pushesOfABrokenStreamAreSentAgainAndArriveOnce() throws Exception {

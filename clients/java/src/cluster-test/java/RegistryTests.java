@@ -66,7 +66,7 @@ final class RegistryTests extends Fixture {
         registry.pushToUser(user, patient(0));
         socket.next();
         IntStream.range(0, 16_385).forEach(count -> socket.registration.execute(() -> { }));
-        equal("4130 slow", await(socket.closed));
+        equal("4130 slow_consumer", await(socket.closed));
         equal(false, await(registry.mayServe(socket.registration)));
         logs("queue of writes is full");
     }

@@ -26,15 +26,21 @@ final class Relay implements AutoCloseable {
     }
 
     final String url;
-    final AtomicLong bytesSent = new AtomicLong();
+    /** Bytes of all requests. */
+    final StringBuffer sent = new StringBuffer();
     final AtomicLong refusals = new AtomicLong();
     volatile Mode mode = Mode.OPEN;
 
-    private final ServerSocket listener = new ServerSocket(0, 128, InetAddress.getLoopbackAddress());
+    private final ServerSocket listener;
     private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
 
     Relay(String api) throws IOException {
-        url = "http://127.0.0.1:" + listener.getLocalPort();
+        this(api, new ServerSocket(0, 128, InetAddress.getLoopbackAddress()));
+    }
+
+    Relay(String api, ServerSocket listener) {
+        this.listener = listener;
+        url = "http://" + listener.getInetAddress().getHostAddress() + ":" + listener.getLocalPort();
         new Thread(() -> accept(URI.create(api))).start();
     }
 
@@ -78,7 +84,9 @@ final class Relay implements AutoCloseable {
             byte[] buffer = new byte[1 << 16];
             for (int length = input.read(buffer); length > 0; length = input.read(buffer)) {
                 Mode now = isRequest ? Mode.OPEN : mode;
-                bytesSent.addAndGet(isRequest ? length : 0);
+                if (isRequest) {
+                    sent.append(new String(buffer, 0, length, StandardCharsets.ISO_8859_1));
+                }
                 if (now == Mode.OPEN) {
                     to.getOutputStream().write(withLongHeartbeat(buffer, length));
                 } else if (now != Mode.DROP_RESPONSES) {

@@ -1,12 +1,22 @@
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.util.RawValue;
+import java.lang.invoke.MethodHandle;
+import java.lang.invoke.MethodHandleProxies;
+import java.lang.invoke.MethodHandles;
+import java.lang.invoke.MethodType;
+import java.net.URL;
+import java.net.URLClassLoader;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.Stream;
 import switchboard.service.Call;
 import switchboard.service.CallResult;
 import switchboard.service.Connection;
@@ -24,6 +34,7 @@ import switchboard.service.Registry;
 import switchboard.service.Service;
 import switchboard.service.SwitchboardException;
 import switchboard.service.Topic;
+import switchboard.service.Trace;
 import switchboard.service.User;
 
 /** Pushes, calls and lookups over HTTP. */
@@ -118,6 +129,52 @@ final class ServiceTests extends Fixture {
         failure(IllegalStateException.class, () -> service.user("a"));
     }
 
+    void aJacksonThatIsTooOldIsRefusedAtTheStart() throws Exception {
+        URL[] jars = Stream.of(Service.class, JsonNode.class, JsonParser.class)
+                .map(type -> type.getProtectionDomain().getCodeSource().getLocation()).toArray(URL[]::new);
+        ClassLoader loader = owned(new URLClassLoader(jars, ClassLoader.getPlatformClassLoader()) {
+            @Override
+            protected Class<?> findClass(String name) throws ClassNotFoundException {
+                if (name.equals(RawValue.class.getName())) {
+                    throw new ClassNotFoundException(name);
+                }
+                return super.findClass(name);
+            }
+        });
+
+        for (Class<?> type : List.of(Service.class, Registry.class)) {
+            MethodType signature = MethodType.methodType(loader.loadClass(type.getName() + "$Builder"), String[].class);
+            MethodHandle builder = MethodHandles.publicLookup().findStatic(loader.loadClass(type.getName()), "builder",
+                    signature);
+            Callable<?> start = MethodHandleProxies.asInterfaceInstance(Callable.class, builder.bindTo(APIS));
+            check(failure(IllegalStateException.class, start).getMessage().contains("2.14"), "it names the version");
+        }
+    }
+
+    void theDeadlineCoversABodyThatTrickles() throws Exception {
+        Stub stub = owned(new Stub("200 OK", "{", " "));
+        Service hasty = owned(Service.builder(stub.url).deadline(Duration.ofMillis(300)).build());
+        eventually("an attempt gets as far as the body, and closes its connection", () -> {
+            equal("unavailable", failure(SwitchboardException.class, () -> hasty.user("a")).code());
+            return stub.abandoned.isDone();
+        });
+    }
+
+    void pushesAndCallsCarryTheirTraceContext() throws Exception {
+        Trace trace = new Trace("00-5b8efff798038103d269b633813fc60c-eee19b7ec3c1b174-01", "shop=7");
+        String user = unique("alice");
+        Inbox.Answering socket = connect(registry(), user, new Inbox.Answering());
+
+        await(service.pushToUser(user, Push.of(0).trace(trace).timeout(PATIENCE)));
+        equal(trace, next(socket.messages).trace());
+        await(service.pushToUser(user, patient(0).trace(new Trace("no\nheader", null))));
+        equal(null, next(socket.messages).trace());
+
+        service.call(user, PING.trace(trace).deadline(PATIENCE));
+        equal(trace, next(socket.calls).trace());
+        equal(null, new IncomingCall("id", "ping", "1", PATIENCE, 1, new CompletableFuture<>()).trace());
+    }
+
     void deadAddressesAreSkippedOrReported() throws Exception {
         String dead = deadAddress();
         equal(Outcome.OFFLINE, await(service(dead, APIS[0]).pushToUser(unique("nobody"), patient(0))).outcome());
@@ -137,7 +194,7 @@ final class ServiceTests extends Fixture {
         String user = unique("alice");
         Inbox socket = connect(registry(), user, new Inbox());
         equal(1, await(service(relay.url, APIS[1]).pushToUser(user, patient(1))).delivered());
-        check(relay.bytesSent.get() > 0, "the first attempt has passed the relay");
+        check(relay.sent.length() > 0, "the first attempt has passed the relay");
         await(service.pushToUser(user, patient(2)));
         equal(List.of("1", "2"), List.of(socket.next(), socket.next()));
         // The receiver may have left between the two attempts.

@@ -1,3 +1,4 @@
+import java.io.IOException;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
@@ -9,11 +10,13 @@ import java.util.List;
 public final class Tests {
     private static final List<Class<? extends Fixture>> CLASSES =
             List.of(ServiceTests.class, TokenTests.class, RegistryTests.class, TopicTests.class, OutageTests.class,
-                    AccessTests.class, SecurityTests.class, ExampleTests.class);
+                    AccessTests.class, ControlTests.class, WatchTests.class, SecurityTests.class, NameTests.class,
+                    ExampleTests.class);
 
     private Tests() { }
 
-    public static void main(String[] wanted) throws ReflectiveOperationException {
+    public static void main(String[] wanted) throws ReflectiveOperationException, IOException {
+        HostName.replaceDns();
         Runtime.getRuntime().addShutdownHook(
                 new Thread(() -> ProcessHandle.current().descendants().forEach(ProcessHandle::destroyForcibly)));
         int passed = 0;

@@ -16,12 +16,14 @@ public final class Call {
     final long timeoutMs;
     /** Zero stands for the deadline of the sender. */
     final long deadlineMs;
+    final Trace trace;
 
-    private Call(ObjectNode fields, long waitMs, long timeoutMs, long deadlineMs) {
+    private Call(ObjectNode fields, long waitMs, long timeoutMs, long deadlineMs, Trace trace) {
         this.fields = fields;
         this.waitMs = waitMs;
         this.timeoutMs = timeoutMs;
         this.deadlineMs = deadlineMs;
+        this.trace = trace;
     }
 
     /** Call of the handler for an event. {@code data} is null or any value with a JSON form. */
@@ -31,26 +33,32 @@ public final class Call {
         }
 
         ObjectNode fields = Json.object().put("event", Objects.requireNonNull(event, "event"));
-        return new Call(Json.with(fields, "data", data), 0, TIMEOUT_MS, 0);
+        return new Call(Json.with(fields, "data", data), 0, TIMEOUT_MS, 0, null);
     }
 
     /** Only a connection of these devices. An empty list means any device. */
     public Call devices(List<String> devices) {
-        return new Call(Json.with(fields, "devices", List.copyOf(devices)), waitMs, timeoutMs, deadlineMs);
+        return new Call(Json.with(fields, "devices", List.copyOf(devices)), waitMs, timeoutMs, deadlineMs, trace);
     }
 
     /** Maximum wait for a connection of the user, up to 5 minutes. The default is none. */
     public Call waitFor(Duration time) {
-        return new Call(fields, Names.millis("waitFor", time, 0, MS_MAX), timeoutMs, deadlineMs);
+        return new Call(fields, Names.millis("waitFor", time, 0, MS_MAX), timeoutMs, deadlineMs, trace);
     }
 
     /** Maximum wait for the answer, up to 5 minutes. The default is 30 s. */
     public Call timeout(Duration time) {
-        return new Call(fields, waitMs, Names.millis("timeout", time, 1, MS_MAX), deadlineMs);
+        return new Call(fields, waitMs, Names.millis("timeout", time, 1, MS_MAX), deadlineMs, trace);
     }
 
     /** Time after the wait in which another attempt may start. It never cuts an attempt off. */
     public Call deadline(Duration time) {
-        return new Call(fields, waitMs, timeoutMs, Names.millis("deadline", time, 1, ClusterSettings.TIME_MS_MAX));
+        long ms = Names.millis("deadline", time, 1, ClusterSettings.TIME_MS_MAX);
+        return new Call(fields, waitMs, timeoutMs, ms, trace);
+    }
+
+    /** Trace context of the caller. Null means none. */
+    public Call trace(Trace context) {
+        return new Call(fields, waitMs, timeoutMs, deadlineMs, context);
     }
 }

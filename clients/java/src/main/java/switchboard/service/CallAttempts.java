@@ -55,7 +55,7 @@ final class CallAttempts extends Attempts<CallResult> {
     CompletableFuture<JsonNode> send(Endpoint endpoint) {
         long restMs = Math.max(0, waitEnd - Threads.now());
         ObjectNode body = Json.object().put("wait_ms", restMs).put("timeout_ms", call.timeoutMs).setAll(call.fields);
-        Cluster.Request request = new Cluster.Request("POST", path, Json.write(body), null, true);
+        Cluster.Request request = new Cluster.Request("POST", path, Json.write(body), true, null, call.trace);
         return cluster.send(endpoint, request, cluster.attemptMs + restMs + call.timeoutMs + GRACE_MS);
     }
 

@@ -19,8 +19,12 @@ import java.util.function.Consumer;
 final class Cluster {
     private static final HttpResponse.BodyHandler<String> TEXT = HttpResponse.BodyHandlers.ofString();
 
-    /** Request. The body and the key may be null. {@code changes}: it can have an effect. */
-    record Request(String method, String path, String body, String idempotencyKey, boolean changes) { }
+    /** Request. Body, key and trace may be null. {@code changes}: it can have an effect. */
+    record Request(String method, String path, String body, boolean changes, String idempotencyKey, Trace trace) {
+        Request(String method, String path, String body, boolean changes) {
+            this(method, path, body, changes, null, null);
+        }
+    }
 
     final Endpoints endpoints;
     final long deadlineMs;
@@ -123,6 +127,9 @@ final class Cluster {
         api.headers().forEach(builder::header);
         if (wantsLines) {
             builder.header("Accept", "application/x-ndjson");
+        }
+        if (request.trace != null) {
+            request.trace.addTo(builder);
         }
         if (request.idempotencyKey != null) {
             builder.header("Idempotency-Key", request.idempotencyKey);

@@ -2,7 +2,7 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.util.RawValue;
 
-/** Check of the Jackson that the application has chosen. This class loads without any. */
+/** Check of the Jackson that the application has chosen. */
 final class Jackson {
     private Jackson() { }
 
@@ -12,7 +12,7 @@ final class Jackson {
             new RawValue("");
         } catch (NoClassDefFoundError missing) {
             throw new IllegalStateException("Switchboard needs com.fasterxml.jackson.core:jackson-databind 2.14 or a"
-                    + " later 2.x, which can run beside Jackson 3. This program has none, or one before 2.6", missing);
+                    + " later 2.x, and this program has a version before 2.6", missing);
         }
     }
 }

@@ -27,6 +27,7 @@ public final class Push {
         private long timeoutMs;
         private long deadlineMs;
         private String idempotencyKey;
+        private Trace trace;
     }
 
     private Push(String json, byte[] bytes, Options options) {
@@ -115,6 +116,15 @@ public final class Push {
         return with(copy -> copy.deadlineMs = Names.millis("deadline", time, 1, ClusterSettings.TIME_MS_MAX));
     }
 
+    /** Trace context of the sender, or null. Only a {@link Service} sends it, and in no batch. */
+    public Push trace(Trace context) {
+        return with(copy -> copy.trace = context);
+    }
+
+    Trace trace() {
+        return options.trace;
+    }
+
     /** {@code HttpClient} would write other characters of a header as question marks. */
     static String checkedKey(String key) {
         if (!key.matches("[!-~]{1,128}")) {
@@ -161,6 +171,7 @@ public final class Push {
         copy.timeoutMs = options.timeoutMs;
         copy.deadlineMs = options.deadlineMs;
         copy.idempotencyKey = options.idempotencyKey;
+        copy.trace = options.trace;
 
         change.accept(copy);
         return new Push(json, bytes, copy);

@@ -76,7 +76,7 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<PushResult> push(Receiver receiver, Push push) {
         String key = push.keyOrRandom();
         ObjectNode body = receiver.field.has("topics") ? push.body().setAll(receiver.field) : push.body();
-        Cluster.Request request = post(receiver.path, body, key);
+        Cluster.Request request = post(receiver.path, body, key, push.trace());
 
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(),
                 (answer, lost) -> PushResult.of(answer, key, lost), error -> unsent(error, key)).start();
@@ -86,7 +86,8 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<Map<String, PushResult>> pushToUsers(Collection<String> users, Push push) {
         String key = push.keyOrRandom();
         List<String> names = List.copyOf(users);
-        Cluster.Request request = post("/v1/users:push", push.body().set("users", Json.array(names)), key);
+        ObjectNode body = push.body().set("users", Json.array(names));
+        Cluster.Request request = post("/v1/users:push", body, key, push.trace());
 
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(), (answer, lost) -> {
             Map<String, PushResult> results = new LinkedHashMap<>();
@@ -112,7 +113,7 @@ public final class Service implements Sender, AutoCloseable {
         items.forEach(item -> bodies.add(item.push.body().<ObjectNode>setAll(item.receiver.field)));
 
         long waitMs = items.stream().mapToLong(item -> item.push.timeoutMs()).max().orElse(0);
-        return new RepeatedRequest<>(cluster, post("/v1/push:batch", body, key), cluster.pushDeadlineMs, waitMs,
+        return new RepeatedRequest<>(cluster, post("/v1/push:batch", body, key, null), cluster.pushDeadlineMs, waitMs,
                 (answer, lost) -> Json.list(Json.required(answer, "results"), one -> ofItem(one, answer, key, lost)),
                 error -> Collections.nCopies(bodies.size(), unsent(error, key))).start();
     }
@@ -143,7 +144,7 @@ public final class Service implements Sender, AutoCloseable {
     /** Looks up a connection. */
     public CompletableFuture<Optional<Connection>> connection(String id) {
         String path = "/v1/connections/" + Names.segment(id) + freshness.query();
-        Cluster.Request request = new Cluster.Request("GET", path, null, null, false);
+        Cluster.Request request = new Cluster.Request("GET", path, null, false);
 
         return new RepeatedRequest<Optional<Connection>>(cluster, request, cluster.deadlineMs, 0,
                 (body, lost) -> Optional.of(Connection.of(body, Json.text(body, "user"))),
@@ -175,6 +176,16 @@ public final class Service implements Sender, AutoCloseable {
             return CompletableFuture.completedFuture(new Watch(cluster, options));
         }
         return user(options.visibleUser()).thenApply(user -> new Watch(cluster, options.after(user.revision())));
+    }
+
+    /** Subscribes the current connections of a user to at most 256 topics. */
+    public CompletableFuture<SubscriptionResult> subscribe(String user, Collection<String> topics) {
+        return changeTopics(user, "subscribe", topics);
+    }
+
+    /** Ends subscriptions of the current connections of a user. */
+    public CompletableFuture<SubscriptionResult> unsubscribe(String user, Collection<String> topics) {
+        return changeTopics(user, "unsubscribe", topics);
     }
 
     /** Closes all connections of a user with 4003. The tokens of the user stay valid. */
@@ -284,15 +295,20 @@ public final class Service implements Sender, AutoCloseable {
         });
     }
 
+    private CompletableFuture<SubscriptionResult> changeTopics(String user, String verb, Collection<String> topics) {
+        ObjectNode body = Json.object().set("topics", Json.array(topics));
+        return change("POST", "/v1/users/" + Names.segment(user) + "/" + verb, body, 0, SubscriptionResult::of);
+    }
+
     private <T> CompletableFuture<T> change(String method, String path, JsonNode body, long waitMs,
             Function<JsonNode, T> convert) {
-        Cluster.Request request = new Cluster.Request(method, path, Json.write(body), null, true);
+        Cluster.Request request = new Cluster.Request(method, path, Json.write(body), true);
         return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, waitMs,
                 (answer, lost) -> convert.apply(answer), RepeatedRequest::rethrow).start();
     }
 
     private CompletableFuture<Boolean> remove(String path) {
-        Cluster.Request request = new Cluster.Request("DELETE", path, null, null, true);
+        Cluster.Request request = new Cluster.Request("DELETE", path, null, true);
         return new RepeatedRequest<Boolean>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> true, error -> {
             // An unknown route or app, and a proxy, answer 404 without `applied`.
             if (error.code().equals("not_found") && error.body().path("error").has("applied")) {
@@ -303,13 +319,13 @@ public final class Service implements Sender, AutoCloseable {
     }
 
     private <T> CompletableFuture<T> read(String path, String body, Function<JsonNode, T> convert) {
-        Cluster.Request request = new Cluster.Request(body == null ? "GET" : "POST", path, body, null, false);
+        Cluster.Request request = new Cluster.Request(body == null ? "GET" : "POST", path, body, false);
         return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> convert.apply(answer),
                 RepeatedRequest::rethrow).start();
     }
 
-    private Cluster.Request post(String path, JsonNode body, String key) {
-        return new Cluster.Request("POST", path + freshness.query(), Json.write(body), key, true);
+    private Cluster.Request post(String path, JsonNode body, String key, Trace trace) {
+        return new Cluster.Request("POST", path + freshness.query(), Json.write(body), true, key, trace);
     }
 
     private static PushResult unsent(SwitchboardException error, String key) {

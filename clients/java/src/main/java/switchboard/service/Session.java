@@ -396,7 +396,7 @@ final class Session implements Carriers.Owner {
             stream.request("end", body, (status, response) -> finish());
         } else if (sockets.session() != null) {
             Cluster.Request request =
-                    new Cluster.Request("DELETE", "/v1/sessions/" + sockets.session(), Json.write(body), null, true);
+                    new Cluster.Request("DELETE", "/v1/sessions/" + sockets.session(), Json.write(body), true);
             new RepeatedRequest<>(cluster, request, CLOSING_MS, 0, (answer, lost) -> true, error -> false).start()
                     .thenRunAsync(this::finish, reactor::execute);
         } else {

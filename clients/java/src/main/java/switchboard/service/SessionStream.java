@@ -190,7 +190,7 @@ final class SessionStream {
 
     private void greet(JsonNode hello) {
         if (limits == null) {
-            gateway = Json.text(hello, "carrier");
+            gateway = Json.text(hello, "gateway");
             version = hello.path("version").asInt(1);
             limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
                     hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());

@@ -11,7 +11,7 @@ final class WatchAttempts extends Attempts<Lines> {
 
     WatchAttempts(Cluster cluster, WatchOptions options) {
         super(cluster, cluster.deadlineMs);
-        this.request = new Cluster.Request("GET", "/v1/watch" + options.query(), null, null, false);
+        this.request = new Cluster.Request("GET", "/v1/watch" + options.query(), null, false);
     }
 
     @Override

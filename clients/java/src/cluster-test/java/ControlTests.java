@@ -1,0 +1,53 @@
+import java.util.List;
+import switchboard.service.Disconnect;
+import switchboard.service.Policy;
+import switchboard.service.RegisterOptions;
+import switchboard.service.Registry;
+
+/** Disconnects, and subscriptions by a service. */
+final class ControlTests extends Fixture {
+    private final Registry registry = registry();
+    private final String user = unique("a/b");
+
+    void aDisconnectClosesTheChosenConnections() throws Exception {
+        Inbox phone = connectDevice("phone");
+        Inbox spared = connectDevice("web");
+        Inbox chosen = connectDevice("web");
+
+        Disconnect options = Disconnect.defaults().timeout(PATIENCE).code(4321).reason("bye").devices(List.of("web"))
+                .except(spared.registration.connection(), null);
+        Disconnect.Result result = await(service.disconnect(user, options));
+        equal(1L, result.disconnected());
+        equal(List.of(), result.pending());
+        equal("4321 bye", await(chosen.closed));
+
+        equal(2L, await(service.disconnect(user)).disconnected());
+        check(await(phone.closed).startsWith("4003"), "the default code is 4003");
+        equal(0L, await(service.disconnect(unique("nobody"))).disconnected());
+    }
+
+    void aBanWaitsForTheConnectionsToClose() throws Exception {
+        connectDevice("web");
+
+        equal(List.of(), await(service.ban(user, null, "spam", PATIENCE)).pending());
+        equal(true, await(service.unban(user)));
+    }
+
+    void aServiceAndARegistrationChangeTheSameTopics() throws Exception {
+        Inbox socket = connectDevice("web");
+        String topic = unique("room");
+
+        equal(1L, await(service.subscribe(user, List.of(topic))).connections());
+        equal("+[" + topic + "]", next(socket.changes));
+        socket.registration.leave(topic);
+        eventually("the topic is empty", () -> await(service.topic(topic)).connections() == 0);
+
+        check(await(socket.registration.join(topic)), "the socket joins");
+        equal(List.of(), await(service.unsubscribe(user, List.of(topic))).refused());
+        equal("-[" + topic + "]", next(socket.changes));
+    }
+
+    private Inbox connectDevice(String device) throws Exception {
+        return connect(registry, user, new Inbox(), RegisterOptions.of(Policy.multi()).device(device));
+    }
+}
