@@ -67,7 +67,7 @@ test_socket_io_between() {
 test_python() {
     use_python "$(version python)"
     conformance clients/python/tests/conformance
-    with_cluster clients/python/tests/with-cluster with_tokens data_types
+    with_cluster clients/python/tests/with-cluster with_tokens data_types networks dropping greenlets
 }
 
 test_python_socketio() {
@@ -86,15 +86,16 @@ test_channels() {
 test_gevent_between() {
     use_copies gevent
     use_python 3.14
-    with_cluster clients/python/tests/with-cluster socketio_deployed
+    with_cluster clients/python/tests/with-cluster greenlets socketio_deployed
 }
 
+# The gate runs the tests of the libraries for Go and Java with the oldest versions.
 test_go() {
     use_conda go-nocgo "$(version go)"
     unset GOROOT
     clients/go/conformance/run --build
     conformance clients/go/conformance/run
-    with_cluster clients/go/test
+    [[ $end == oldest ]] || with_cluster clients/go/test
 }
 
 test_java() {
@@ -102,7 +103,7 @@ test_java() {
     use_jackson
     clients/java/conformance/run --build
     conformance clients/java/conformance/run
-    with_cluster clients/java/test
+    [[ $end == oldest ]] || with_cluster clients/java/test
 }
 
 # is_refused NAME COMMAND...: the command fails, and names the oldest version of the table.
