@@ -90,10 +90,23 @@ test('a registration that is late leaves the place to a newer socket', LIMIT, as
   await cutOff.registry.close();
 });
 
+test('each push of a batch has the trace context of the headers', LIMIT, async (t) => {
+  const { registry } = await openServer(t);
+  const { registration, messages } = await connectClient(registry, 'url-traced');
+  const trace = { traceparent: `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`, tracestate: 'shop=7' };
+  const batch = [1, 2].map((data) => ({ id: `m-${data}`, connections: [registration.connection], data }));
+
+  await registry.deliver({ batch }, undefined, { ...trace, host: 'server' });
+
+  assert.deepEqual(messages.map((message) => message.trace), [trace, trace]);
+});
+
 test('a payload or a reply that is too deep for JSON.stringify fails no other push of its batch', LIMIT, async (t) => {
   const { registry } = await openServer(t, { deliverBatches: true });
   const deep = JSON.parse(`${'['.repeat(30_000)}${']'.repeat(30_000)}`);
-  const echo = await connectClient(registry, 'url-echo', [], { client: { ask: async ({ data }) => data } });
+  // Some runtimes write any depth, but none writes a bigint.
+  const ask = async (/** @type {{ data?: unknown }} */ { data }) => (data === deep ? [deep, 1n] : data);
+  const echo = await connectClient(registry, 'url-echo', [], { client: { ask } });
   const { connection } = echo.registration;
 
   const batch = [deep, 1].map((data, index) => ({ id: `m-k-${index}`, connections: [connection], data, ack: 'client' }));

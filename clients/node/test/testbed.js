@@ -5,13 +5,15 @@ import { connect, createServer } from 'node:net';
 import { after } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Registry, Service } from 'switchboard-service';
-import * as ws from 'ws';
 
 /**
  * @import { AddressInfo, Socket } from 'node:net'
  * @import { TestContext } from 'node:test'
  * @import { Client, Message, RegisterOptions, RegistrySettings } from 'switchboard-service'
  */
+
+// Bun replaces the package by its own, which has no parser.
+const { Receiver } = await import(`${new URL('wrapper.mjs', import.meta.resolve('ws/package.json'))}`);
 
 /** Longest lease or timeout that the cluster accepts. */
 export const PATIENCE_MS = 60_000;
@@ -122,7 +124,7 @@ export async function openRelay(t, api = apis[0]) {
       sockets.add(socket);
       socket.on('error', () => {}).on('close', () => (sockets.delete(socket), near.destroy(), far.destroy()));
     }
-    const receiver = new /** @type {any} */ (ws).Receiver({ isServer: true }).on('error', () => {});
+    const receiver = new Receiver({ isServer: true }).on('error', () => {});
     receiver.on('message', (/** @type {Buffer} */ data, /** @type {boolean} */ isBinary) =>
       relay.frames.push(...(isBinary ? [{ bytes: data }] : [JSON.parse(`${data}`)].flat())),
     );

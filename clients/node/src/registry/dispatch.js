@@ -82,12 +82,13 @@ export class Dispatcher {
    * Starts the deliveries of a request to the `deliverUrl`, and returns the body of its response.
    * @param {any} body
    * @param {AbortSignal} [signal]
+   * @param {import('./trace.js').Trace} [trace]
    * @returns {Promise<object>}
    */
-  async deliverRequest(body, signal) {
-    if (!body.batch) return this.deliver(withKind(body), signal);
+  async deliverRequest(body, signal, trace) {
+    if (!body.batch) return this.deliver(withTrace(withKind(body), trace), signal);
 
-    const results = body.batch.map((/** @type {unknown} */ one) => this.deliverRequest(one, signal));
+    const results = body.batch.map((/** @type {unknown} */ one) => this.deliverRequest(one, signal, trace));
     return { batch: await Promise.all(results) };
   }
 

@@ -19,6 +19,7 @@ import { Entry } from './registration.js';
 import { Session } from './session.js';
 import { StreamLink } from './stream-link.js';
 import { topicError } from './topics.js';
+import { traceOf } from './trace.js';
 
 /**
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from '../calls.js'
@@ -358,10 +359,11 @@ export class Registry {
    * @param {any} body
    * @param {AbortSignal} [signal] aborts when the connection of the request closes, which is how
    *   the caller of a call gives up
+   * @param {Record<string, unknown>} [headers] of the request in lower case, for its trace context
    * @returns {Promise<object>}
    */
-  async deliver(body, signal) {
-    return this.#dispatcher.deliverRequest(body, signal);
+  async deliver(body, signal, headers) {
+    return this.#dispatcher.deliverRequest(body, signal, traceOf(headers ?? {}));
   }
 
   /** Stops serving everybody, completes open pushes, and ends the session. */

@@ -4,11 +4,11 @@ import { SwitchboardError, errorBody, errorOf } from '../errors.js';
 import { TAKEN } from './dispatch.js';
 import { withKind } from './legacy.js';
 import { setLoopTimeout } from './loop-timeout.js';
+import { traceOf } from './trace.js';
 
 /**
  * @import { IncomingMessage } from 'node:http'
  * @import { Socket } from 'node:net'
- * @import { Trace } from './trace.js'
  */
 
 /** Checks for silence in each heartbeat. */
@@ -242,13 +242,14 @@ export class SessionStream {
     }, this.hello.heartbeat_ms / CHECKS_PER_HEARTBEAT);
   }
 
-  /** @param {{ type: string, seq: number, body: any } & Partial<Trace>} frame */
-  #serve({ type, seq, body: sent, traceparent, tracestate }) {
+  /** @param {{ type: string, seq: number, body: any }} frame */
+  #serve(frame) {
+    const { type, seq, body: sent } = frame;
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
     const body = type === 'deliver' && !sent.kind ? withKind(sent) : sent;
-    if (traceparent) body.trace = tracestate ? { traceparent, tracestate } : { traceparent };
+    if ('traceparent' in frame) body.trace = traceOf(frame);
     if (typeof body.data_b64 === 'string') {
       body.data = Buffer.from(body.data_b64, 'base64');
       body.data_b64 = undefined;

@@ -6,6 +6,15 @@
  */
 
 /**
+ * @param {Record<string, unknown>} fields of a frame, or headers
+ * @returns {Trace | undefined}
+ */
+export function traceOf({ traceparent, tracestate }) {
+  if (typeof traceparent !== 'string') return undefined;
+  return typeof tracestate === 'string' ? { traceparent, tracestate } : { traceparent };
+}
+
+/**
  * Adds the property `trace`. It is not enumerable, because servers write whole messages to their
  * clients, which should not see it.
  * @template {object} T
