@@ -233,3 +233,16 @@ export async function oddNumbers(fleet, transcript) {
   await stage.step('a', ({ io }) => io.emit('numbers', [NaN, Infinity, -Infinity, 1]));
   await stage.step('b', ({ socket }) => socket('b1').data.numbers);
 }
+
+/**
+ * Applications pass on the rooms that clients name, and emit to variables without a value.
+ * @type {Script}
+ */
+export async function oddRooms(fleet, transcript) {
+  const stage = await Stage.open(fleet, transcript);
+  await stage.join({ b1: [null], b2: [{ toString: 1 }] });
+  for (const room of [undefined, NaN, null]) {
+    await stage.step('a', ({ io }, room) => io.to(/** @type {any} */ (room)).emit('odd'), room);
+  }
+  await stage.step('b', ({ socket }) => socket('b2').rooms.forEach((room) => socket('b2').leave(room)));
+}

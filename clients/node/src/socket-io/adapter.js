@@ -2,6 +2,7 @@
 import { Adapter } from './base.js';
 import { watchSocket } from './lifetime.js';
 import { Member, refusal } from './member.js';
+import { listOf } from './messages.js';
 import { namespaceTopic } from './routes.js';
 
 /**
@@ -340,7 +341,7 @@ export class SwitchboardAdapter extends Adapter {
     return {
       kind,
       nsp: this.nsp.name === '/' ? undefined : this.nsp.name,
-      rooms: rooms.size > 0 ? [...rooms] : undefined,
+      rooms: rooms.size > 0 ? listOf(rooms) : undefined,
       except: except?.size ? [...except] : undefined,
       flags: volatile || compress !== undefined ? { volatile, compress } : undefined,
       data,

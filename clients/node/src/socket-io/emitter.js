@@ -5,7 +5,7 @@ import { NAMES } from '../options.js';
 import { itemResult } from '../pushes.js';
 import { Log } from '../registry/log.js';
 import { checkNames } from '../spelling.js';
-import { encode } from './messages.js';
+import { encode, listOf } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Routes, fieldsOf } from './routes.js';
 
@@ -63,7 +63,7 @@ export class EmitterOperator {
 
   /** @param {Room | readonly Room[]} rooms */
   to(rooms) {
-    return this.#with({ rooms: [this.#selection.rooms ?? [], rooms].flat() });
+    return this.#with({ rooms: listOf([this.#selection.rooms ?? [], rooms].flat()) });
   }
 
   /** @param {Room | readonly Room[]} rooms */

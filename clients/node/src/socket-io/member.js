@@ -1,7 +1,7 @@
 /** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
 import { setLoopTimeout } from '../registry/loop-timeout.js';
 import { hold, writesOf } from './hold.js';
-import { JOIN_WITHIN_MS, roomOf } from './routes.js';
+import { JOIN_WITHIN_MS, roomOf, textOf } from './routes.js';
 
 /**
  * @import { Socket } from 'socket.io'
@@ -149,7 +149,7 @@ export class Member {
 
     this.#topics.delete(room);
     // The rooms 7 and "7" share a topic.
-    const twin = typeof room === 'number' ? String(room) : Number(room);
+    const twin = typeof room === 'string' ? Number(room) : textOf(room);
     if (this.#topics.get(twin) !== topic) this.#hub.registry.leave(this.#registration, topic);
   }
 

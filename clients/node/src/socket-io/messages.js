@@ -51,6 +51,17 @@ export function encode(message, mayBeRecord = false) {
 }
 
 /**
+ * Rooms for a message. JSON would turn `undefined` and NaN into the room `null`, which can have
+ * members. An object is no room at another server.
+ * @param {Iterable<Room>} rooms
+ */
+export function listOf(rooms) {
+  const list = [];
+  for (const room of rooms) list.push(room === undefined || Number.isNaN(room) ? {} : room);
+  return /** @type {Room[]} */ (list);
+}
+
+/**
  * Restores the bytes and dates of a parsed message.
  * @param {Message} message
  * @param {Buffer} [attached] bytes of its record

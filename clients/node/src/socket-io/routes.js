@@ -57,7 +57,7 @@ export class Routes {
    * @param {Room} room
    */
   topicOf(nsp, room) {
-    return matchesAny(this.#targeted, String(room)) ? roomTopic(nsp, String(room)) : undefined;
+    return matchesAny(this.#targeted, textOf(room)) ? roomTopic(nsp, textOf(room)) : undefined;
   }
 
   /**
@@ -67,9 +67,9 @@ export class Routes {
    * @returns {string[]}
    */
   to(nsp, rooms) {
-    if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, String(room)))) return [namespaceTopic(nsp)];
+    if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, textOf(room)))) return [namespaceTopic(nsp)];
 
-    let topics = rooms.map((room) => roomTopic(nsp, String(room)));
+    let topics = rooms.map((room) => roomTopic(nsp, textOf(room)));
     // Another server may be joining the same room, and then its topic has neither server yet.
     if (this.joining.size > 0 && topics.some((topic) => this.joining.has(topic))) topics.push(namespaceTopic(nsp));
 
@@ -161,6 +161,18 @@ export function roomOf(nsp, topic) {
 function roomTopic(nsp, room) {
   if (nsp !== '/') return valid(`${nsp}#${room}`);
   return room.startsWith('$') ? hashed(room) : valid(room);
+}
+
+/**
+ * Socket.IO takes any value as a room, also a client's object that has no text.
+ * @param {unknown} room
+ */
+export function textOf(room) {
+  try {
+    return String(room);
+  } catch {
+    return '';
+  }
 }
 
 /** @param {string} name */
