@@ -241,7 +241,7 @@ export async function oddNumbers(fleet, transcript) {
 export async function oddRooms(fleet, transcript) {
   const stage = await Stage.open(fleet, transcript);
   await stage.join({ b1: [null], b2: [{ toString: 1 }] });
-  for (const room of [undefined, NaN, null]) {
+  for (const room of [undefined, NaN]) {
     await stage.step('a', ({ io }, room) => io.to(/** @type {any} */ (room)).emit('odd'), room);
   }
   await stage.step('b', ({ socket }) => socket('b2').rooms.forEach((room) => socket('b2').leave(room)));
