@@ -145,7 +145,7 @@ class Example(ClusterTest):
         for _ in range(4):
             user = unique("user")
             url = f"ws://127.0.0.1:{port}/ws?user={user}&room={room}"
-            clients[user] = await connect(url, proxy=None, open_timeout=4 * PATIENCE, ping_interval=None)
+            clients[user] = await connect(url, open_timeout=4 * PATIENCE, ping_interval=None)
             self.addCleanup(clients[user].transport.abort)
             workers.append((await receive(clients[user]))["data"]["worker"])
             os.kill(workers[-1], signal.SIGSTOP)
@@ -176,7 +176,7 @@ class Example(ClusterTest):
         banned = unique("banned")
         await self.ban(banned)
         for query, code in {f"user={banned}": 4004, "user=": 1008, f"user=ann&room={'r' * 200}": 1008}.items():
-            async with connect(f"ws://127.0.0.1:{port}/ws?{query}", proxy=None, open_timeout=PATIENCE) as refused:
+            async with connect(f"ws://127.0.0.1:{port}/ws?{query}", open_timeout=PATIENCE) as refused:
                 await asyncio.wait_for(refused.wait_closed(), PATIENCE)
                 self.assertEqual(refused.close_code, code)
 

@@ -57,7 +57,7 @@ class TokenTest(ClusterTest):
         self.addAsyncCleanup(self.service.close)
 
     async def client(self, token: str) -> ClientConnection:
-        client = await connect(f"ws://{gateway['clients']}/ws", proxy=None, open_timeout=PATIENCE)
+        client = await connect(f"ws://{gateway['clients']}/ws", open_timeout=PATIENCE)
         self.addCleanup(client.transport.abort)
         await frame(client, "hello")
         await client.send(json.dumps({"type": "connect", "token": token}))

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import json
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, cast
@@ -157,7 +158,8 @@ def _content(push: Json) -> tuple[Message, bytes | None]:
 
 def _fingerprint(message: Message) -> bytes:
     try:
-        text = ascii(message)
+        # The time of `repr` grows with the square of the depth.
+        text = json.dumps(message, default=ascii)
     except RecursionError:
         # The parser takes a few levels more. The ID alone then stands for the message.
         text = ""
