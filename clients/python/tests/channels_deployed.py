@@ -43,7 +43,7 @@ class Deployed(ChannelsTest):
 
         async def has_both_workers() -> bool:
             url = f"ws://127.0.0.1:{listener.getsockname()[1]}"
-            client = await connect(url, open_timeout=PATIENCE, ping_interval=None, proxy=None)
+            client = await connect(url, open_timeout=PATIENCE, ping_interval=None)
             self.addCleanup(client.transport.abort)
             if clients.setdefault(int(await client.recv()), client) is not client:
                 await client.close()
@@ -69,7 +69,7 @@ class Deployed(ChannelsTest):
         options = "--log-level", "warning", "--fd", str(listener.fileno())
         server = await self.python("-m", "uvicorn", "channels_site:application", *options, pass_fds=[listener.fileno()])
         url = f"ws://127.0.0.1:{listener.getsockname()[1]}/farewell"
-        client = await connect(url, open_timeout=PATIENCE, ping_interval=None, proxy=None)
+        client = await connect(url, open_timeout=PATIENCE, ping_interval=None)
         self.addCleanup(client.transport.abort)
         await self.becomes(lambda: self.service.topic(self.group), 2, of=lambda topic: len(topic.gateways))
 

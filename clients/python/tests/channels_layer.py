@@ -4,6 +4,7 @@ clients/conformance/frameworks compares its ordinary use with channels_redis.
 """
 
 import asyncio
+import importlib
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -15,7 +16,7 @@ from channels_kit import ChannelsTest, Socket, note
 from kit import PATIENCE, eventually, unique
 
 from switchboard_service import SwitchboardError
-from switchboard_service.channels import SwitchboardChannelLayer, _inbox
+from switchboard_service.channels import SwitchboardChannelLayer, _compatibility, _inbox
 
 
 class Queues(ChannelsTest):
@@ -200,6 +201,10 @@ class Health(ChannelsTest):
         await eventually(lambda: events[-1] == "regained" and layer.status().healthy)
         await layer.close()
         self.assertEqual(layer.status().state, "closed")
+
+    def test_an_old_framework_is_refused_in_words(self) -> None:
+        with mock.patch("channels.__version__", "3.0.5"):
+            self.assertRaisesRegex(ImportError, "channels 4.0 or newer", importlib.reload, _compatibility)
 
     def test_a_setting_of_redis_is_refused_with_its_replacement(self) -> None:
         self.assertRaisesRegex(TypeError, "`prefix`.*its own `app`", self.layer, prefix="site")

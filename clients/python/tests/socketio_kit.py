@@ -45,7 +45,7 @@ class Browser:
     @staticmethod
     async def open(port: int, auth: object = None, headers: dict[str, str] | None = None) -> "Browser":
         url = f"ws://127.0.0.1:{port}/socket.io/?EIO=4&transport=websocket"
-        options: Any = {"proxy": None, "ping_interval": None, "max_size": None, "compression": None, "close_timeout": 0}
+        options: Any = {"ping_interval": None, "max_size": None, "compression": None, "close_timeout": 0}
         browser = Browser(await connect(url, additional_headers=headers, open_timeout=PATIENCE, **options))
         await browser.send("40" + (json.dumps(auth) if auth else ""))
         await eventually(lambda: browser.sid or browser.refusal)

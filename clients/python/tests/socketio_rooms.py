@@ -1,6 +1,7 @@
 """Tests of the messages of python-socketio: targeted rooms, limits, and reports of losses."""
 
 import asyncio
+import importlib
 import socket
 import subprocess
 import sys
@@ -13,6 +14,7 @@ from kit import APIS, PATIENCE, effort, eventually, unique
 from socketio_kit import ManagerTest
 
 from switchboard_service._relay import outbox
+from switchboard_service._socketio import compatibility
 from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 
 
@@ -20,6 +22,10 @@ class SettingsTest(unittest.TestCase):
     def test_the_package_imports_no_framework(self) -> None:
         code = "import sys, switchboard_service; sys.exit('socketio' in sys.modules)"
         subprocess.run([sys.executable, "-c", code], check=True)
+
+    def test_an_old_framework_is_refused_in_words(self) -> None:
+        with mock.patch("importlib.metadata.version", return_value="5.11.4"):
+            self.assertRaisesRegex(ImportError, "python-socketio 5.12 or newer", importlib.reload, compatibility)
 
     def test_mistakes_are_found_at_once(self) -> None:
         mistakes: list[Any] = [{"targeted": "user:*"}, {"tageted": []}, {"channel": ""}]

@@ -1,4 +1,4 @@
-"""Blocking process without sockets, like a task of Celery. It ends without any cleanup."""
+"""Blocking process without sockets, like a task of Celery. By default it skips all cleanup."""
 
 import json
 import os
@@ -9,4 +9,5 @@ from operations import configure, perform
 configure()
 results = [async_to_sync(perform)(*step) for step in json.loads(os.environ["STEPS"])]
 print(json.dumps(results), flush=True)
-os._exit(0)
+if not os.environ.get("ENDS_IN_ORDER"):
+    os._exit(0)

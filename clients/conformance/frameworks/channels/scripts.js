@@ -1,6 +1,6 @@
 /** Fixed scripts. A value in an operation is a literal of Python. */
 import assert from 'node:assert/strict';
-import { Stage } from './stage.js';
+import { EMITTER, Stage } from './stage.js';
 
 /** @import { Script } from '../engine/framework.js' */
 
@@ -118,7 +118,11 @@ export async function lateWorker(fleet, transcript) {
   const group = fleet.name('group');
   const [a, b] = await stage.trio();
 
-  await stage.emit('a command', ['send', channel, '1'], ['group_add', group, channel]);
+  const steps = [
+    ['send', channel, '1'],
+    ['group_add', group, channel],
+  ];
+  await fleet.run(EMITTER, { STEPS: JSON.stringify(steps), ENDS_IN_ORDER: 'yes' });
   await stage.act('its job', b, ['receive', channel]);
   await stage.act('to the group', a, ['group_send', group, '2']);
   await stage.act('the job of the group', b, ['receive', channel], ['group_discard', group, channel]);

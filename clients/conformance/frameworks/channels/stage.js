@@ -7,7 +7,7 @@ import { Client } from './client.js';
  * @import { Transcript } from '../engine/transcript.js'
  */
 
-const EMITTER = python(new URL('emitter.py', import.meta.url));
+export const EMITTER = python(new URL('emitter.py', import.meta.url));
 
 export class Stage {
   /** Open clients. @type {Client[]} */

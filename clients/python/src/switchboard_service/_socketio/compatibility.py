@@ -4,16 +4,24 @@ Between servers, an emit always has the form of the newest release, so that a fl
 """
 
 import base64
+from importlib import metadata
 from typing import Any
 
 import socketio
 
 from .._encoding import Json
-from .._frameworks import too_old
+from .._versions import require
 
-# A bundled or vendored package has no version to read.
-if not hasattr(socketio.Server, "reason"):
-    raise too_old("python-socketio", "5.12")
+
+def _version() -> str | None:
+    try:
+        return metadata.version("python-socketio")
+    except metadata.PackageNotFoundError:
+        # A bundle has no metadata, and the package does not tell its version.
+        return None if hasattr(socketio.Server, "reason") else "5.11 or older"
+
+
+require("python-socketio", _version(), "5.12")
 
 HAS_PRE_CONNECT = hasattr(socketio.Manager, "pre_connect")
 """Before 5.18, `connect` precedes the `connect` handler, and no call follows that handler."""

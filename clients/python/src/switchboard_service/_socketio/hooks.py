@@ -8,7 +8,8 @@ from typing import Any, TypedDict, Unpack
 from .._encoding import Json
 from .._errors import SwitchboardError
 from .._options import check
-from .._pools import Authorities, Process, this_process
+from .._pools import Authorities
+from .._processes import Process, this_process
 from .._registry import Registry
 from .._relay import AdapterStatus, RelaySettings, status_of
 from .._relay.keys import check_key

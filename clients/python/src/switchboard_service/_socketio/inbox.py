@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from .._pools import this_process
+from .._processes import this_process
 from .._reporting import log
 from .modes import Mode, settled
 

@@ -8,7 +8,7 @@ from socketio.async_pubsub_manager import AsyncPubSubManager
 from socketio.pubsub_manager import PubSubManager
 
 from .._encoding import Json
-from .._pools import abandon
+from .._processes import abandon
 from .._relay import LoopThread
 from .hooks import MEMBERS_TIMEOUT, Hooks, Options
 from .members import Member

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, ParamSpec, TypeVar
 
-from .._relay.thread import start_thread
+from .._greenlets import start_thread
 from .._reporting import log
 
 P = ParamSpec("P")

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from .._frameworks import WebServer
 from .._relay import Relay, RelaySettings
 from .._relay.losses import INTERVAL
 from .._relay.outbox import promise
+from .._relay.web_server import WebServer
 from .._reporting import log
 from . import messages
 from .agreement import Agreement

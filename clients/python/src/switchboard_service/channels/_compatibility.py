@@ -5,10 +5,9 @@ from collections.abc import Iterable
 import channels
 from channels.layers import BaseChannelLayer
 
-from .._frameworks import too_old
+from .._versions import require
 
-if int(channels.__version__.partition(".")[0]) < 4:
-    raise too_old("channels", "4.0")
+require("channels", channels.__version__, "4.0")
 
 REPLACEMENTS = {
     "hosts": "name the gateways in `apis`",

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from .._errors import SwitchboardError
-from .._frameworks import WebServer
 from .._registrations import Registration
 from .._relay import AdapterStatus, Identity, Relay, RelaySettings, Sender, status_of
 from .._relay.keys import check_key, is_refusal
+from .._relay.web_server import WebServer
 from ._envelope import ADD, CLAIM, DISCARD, ENDING, FLUSH, GROUP, MEMBERSHIP, SEND, WORK, unpack
 from ._inbox import Inbox
 from ._inboxes import Inboxes, Limits

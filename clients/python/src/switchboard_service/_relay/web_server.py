@@ -1,15 +1,6 @@
-"""Facts about the framework and the web server around an adapter."""
+"""Shutdown of the web server around an adapter."""
 
 import signal
-from importlib import metadata
-
-
-def too_old(package: str, oldest: str) -> ImportError:
-    try:
-        installed = metadata.version(package)
-    except metadata.PackageNotFoundError:
-        installed = "an older one"
-    return ImportError(f"Switchboard needs {package} {oldest} or later, but {installed} is installed")
 
 
 class WebServer:
