@@ -46,7 +46,7 @@ final class ServiceTests extends Fixture {
         String plain = unique("plain");
         connect(registry, plain, new Inbox());
 
-        for (String text : List.of("[".repeat(2000) + "]".repeat(2000), "7".repeat(1001), "1e2147483648")) {
+        for (String text : List.of("[".repeat(2000) + "]".repeat(2000), "7".repeat(1001), "1e9999999999")) {
             String user = unique("odd");
             RegisterOptions options = RegisterOptions.of(Policy.multi()).meta(Map.of("a", new RawValue(text)));
             Inbox.Answering socket = connect(registry, user, new Inbox.Answering(), options);

@@ -11,7 +11,7 @@ import java.time.Instant;
  */
 public record Logout(String user, Instant issuedBefore, Instant until, long revision) {
     static Logout of(JsonNode body) {
-        return new Logout(Json.required(body, "user").asText(), Json.time(body, "issued_before"), Json.time(body, "until"),
-                body.path("revision").asLong());
+        return new Logout(Json.required(body, "user").asText(), Json.time(body, "issued_before"),
+                Json.time(body, "until"), body.path("revision").asLong());
     }
 }
