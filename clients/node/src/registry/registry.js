@@ -9,6 +9,7 @@ import { checkPush } from '../pushes.js';
 import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
+import { closeWhenDropped } from './abandoned.js';
 import { Dispatcher } from './dispatch.js';
 import { Health } from './health.js';
 import { HttpLink } from './http-link.js';
@@ -18,6 +19,7 @@ import { Entry } from './registration.js';
 import { Session } from './session.js';
 import { StreamLink } from './stream-link.js';
 import { topicError } from './topics.js';
+import { traceOf } from './trace.js';
 
 /**
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from '../calls.js'
@@ -129,6 +131,7 @@ export class Registry {
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
       this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
+      if (!isWantedWhenIdle(settings)) closeWhenDropped(this, { session, link: this.#link, log });
       return;
     }
 
@@ -356,10 +359,11 @@ export class Registry {
    * @param {any} body
    * @param {AbortSignal} [signal] aborts when the connection of the request closes, which is how
    *   the caller of a call gives up
+   * @param {Record<string, unknown>} [headers] of the request in lower case, for its trace context
    * @returns {Promise<object>}
    */
-  async deliver(body, signal) {
-    return this.#dispatcher.deliverRequest(body, signal);
+  async deliver(body, signal, headers) {
+    return this.#dispatcher.deliverRequest(body, signal, traceOf(headers ?? {}));
   }
 
   /** Stops serving everybody, completes open pushes, and ends the session. */
@@ -395,6 +399,14 @@ export class Registry {
       return Promise.reject(error);
     }
   }
+}
+
+/**
+ * Whether a session has a use without sockets and pushes: by its name, or for a callback.
+ * @param {RegistrySettings} settings
+ */
+function isWantedWhenIdle({ gateway, onMessage, onDrain, onClusterLost, onClusterRegained }) {
+  return [gateway, onMessage, onDrain, onClusterLost, onClusterRegained].some(Boolean);
 }
 
 function defaultName() {
