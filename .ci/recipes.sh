@@ -204,7 +204,7 @@ modules_file() {
 POM
     enter_clone
     use_maven server
-    cd server
+    cd server || return
     use_maven .
 }
 

@@ -39,6 +39,7 @@ test_node() {
     use_node
     clients/node/test/conformance --build
     conformance clients/node/test/conformance
+    with_cluster clients/node/test/with-cluster network.js
 }
 
 test_bun() {
