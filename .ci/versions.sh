@@ -49,6 +49,7 @@ test_bun() {
     use_npm "socket.io@$(end=newest version socket.io)"
     equals_redis socket.io mixed
     conformance "'$SERVER_RUNTIME' '$copies/clients/node/test/conformance-server.js'"
+    with_cluster env --chdir "$copies/clients/node/test" "$SERVER_RUNTIME" test --timeout 300000 ./network.js
 }
 
 test_socket_io() {
@@ -68,7 +69,7 @@ test_socket_io_between() {
 test_python() {
     use_python "$(version python)"
     conformance clients/python/tests/conformance
-    with_cluster clients/python/tests/with-cluster with_tokens data_types networks dropping greenlets
+    with_cluster clients/python/tests/with-cluster with_tokens data_types networks dropping greenlets health
 }
 
 test_python_socketio() {
@@ -112,7 +113,7 @@ is_refused() {
     local oldest output
     oldest=$(end=oldest version "$1")
     ! output=$(timeout 120 "${@:2}" 2>&1) || fail "an older $1 than $oldest is accepted"
-    grep -iE "needs $1 ${oldest%.0}(\.0)? or later" <<<"$output" || fail "the refusal does not name $1 $oldest: $output"
+    grep -iE "needs $1 ${oldest%.0}(\.0)? or (later|newer)" <<<"$output" || fail "the refusal does not name $1 $oldest: $output"
 }
 
 test_socket_io_refused() {
