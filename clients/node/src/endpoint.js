@@ -5,6 +5,7 @@
 import http from 'node:http';
 import https from 'node:https';
 import { text } from 'node:stream/consumers';
+import { urlToHttpOptions } from 'node:url';
 import { Addresses } from './addresses.js';
 import { SwitchboardError, errorBody, errorOf } from './errors.js';
 
@@ -32,6 +33,7 @@ const SILENCE_MS = 20_000;
 export class Endpoint {
   addresses = new Addresses();
   #url;
+  #origin;
   #prefix;
   #protocol;
   #agent;
@@ -44,6 +46,10 @@ export class Endpoint {
     if (!/^https?:\/\//i.test(address)) throw new TypeError('apis: each begins with http:// or https://');
 
     this.#url = new URL(address);
+    // With a URL, `https` of Node 18 ignores the option `path`.
+    const { protocol, hostname, port, auth } = urlToHttpOptions(this.#url);
+    this.#origin = { protocol, hostname, port, auth };
+
     this.#prefix = this.#url.pathname.replace(/\/$/, '');
     this.#protocol = this.#url.protocol === 'https:' ? https : http;
     this.#agent = new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS, ca });
@@ -62,8 +68,8 @@ export class Endpoint {
     signal?.throwIfAborted();
 
     const { lookup, pool, turn } = this.addresses;
-    const options = { method, headers, agent: this.#agent, lookup, pool, path: this.#prefix + path };
-    const request = this.#protocol.request(this.#url, options);
+    const options = { ...this.#origin, method, headers, agent: this.#agent, lookup, pool, path: this.#prefix + path };
+    const request = this.#protocol.request(options);
     const wasConnected = trackConnection(request, (address) => this.addresses.prefer(address, turn));
 
     let lateness = '';

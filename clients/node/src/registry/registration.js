@@ -115,8 +115,9 @@ function checked(user, { device, remote, meta, policy, per, max }) {
 
 /**
  * Replaces lone surrogates, like the `toWellFormed` that Node 18 lacks.
- * @param {string | undefined} text
+ * @template {string | undefined} T
+ * @param {T} text
  */
 function wellFormed(text) {
-  return text?.replace(/\p{Cs}/gu, '\ufffd');
+  return /** @type {T} */ (text?.replace(/\p{Cs}/gu, '\ufffd'));
 }
