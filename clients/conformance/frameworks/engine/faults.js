@@ -17,6 +17,7 @@ export const FAULTS = {
   'killed-carrier': killedCarrier,
   'restarted-balancer': restartedBalancer,
   'lost-balancer': lostBalancer,
+  'short-block': shortBlock,
   'blocked-loop': blockedLoop,
   'rolling-upgrade': rollingUpgrade,
   'lost-majority': lostMajority,
@@ -24,6 +25,12 @@ export const FAULTS = {
 
 /** Time for which a load balancer is away when it restarts. */
 const RESTART_MS = 1000;
+
+/** Block after which the carrier takes a server for stalled, while its stream and its lease hold. */
+const SHORT_MS = Math.max(500, LEASE_MS / 20) + 700;
+
+/** Time in which the cluster repeats a notice of missed pushes. */
+const NOTICE_MS = 1500;
 
 /** Length of a fault that outlasts the lease. */
 const LONG_MS = 1.5 * LEASE_MS;
@@ -95,6 +102,29 @@ async function lostBalancer(fleet) {
 async function startBehindBalancer(fleet) {
   for (const index of /** @type {const} */ ([0, 1, 2])) await fleet.replace(index, { SWITCHBOARD_APIS: fleet.relay.url });
   return Traffic.start(fleet);
+}
+
+/**
+ * Messages that are only late cause no notice. A stall of the machine can turn a block into a real
+ * failure, so the case needs one quiet block.
+ * @param {Fleet} fleet
+ */
+async function shortBlock(fleet) {
+  const traffic = await Traffic.start(fleet);
+  const [, server] = fleet.servers;
+  const notices = () => traffic.members.reduce((sum, { peer }) => sum + peer.missed, 0);
+
+  await eventually('a short block causes no notice', async () => {
+    const before = notices();
+    await server.process.freeze();
+    traffic.step();
+    await sleep(SHORT_MS);
+    server.process.signal('SIGCONT');
+
+    await flowFor(NOTICE_MS, () => traffic.flows());
+    return notices() === before;
+  });
+  await traffic.finish('receiver');
 }
 
 /** @param {Fleet} fleet */

@@ -6,9 +6,9 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { createRequire } from 'node:module';
 import { buffer } from 'node:stream/consumers';
-import { deserialize, serialize } from 'node:v8';
 import { Server } from 'socket.io';
 import { PATIENCE_MS } from '../../harness/time.js';
+import { deserialize, serialize } from './values.js';
 
 /**
  * @import { Emitter } from '@socket.io/redis-emitter'

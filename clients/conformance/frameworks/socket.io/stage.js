@@ -3,11 +3,11 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { request } from 'node:http';
 import { buffer } from 'node:stream/consumers';
-import { deserialize, serialize } from 'node:v8';
 import { PATIENCE_MS, eventually, show } from '../../harness/time.js';
 import { Inbox } from '../engine/inbox.js';
 import { Transcript } from '../engine/transcript.js';
 import { accepted, open } from './peer.js';
+import { deserialize, serialize } from './values.js';
 
 /**
  * @import { Fleet } from '../engine/fleet.js'
@@ -136,13 +136,14 @@ export class Stage {
    */
   async at(server, action, ...parameters) {
     const ids = Object.fromEntries([...this.#clients].map(([name, { id }]) => [name, id]));
+    const body = serialize({ source: String(action), parameters, ids });
     const outgoing = request(`http://${this.#server(server).address}/`, {
       method: 'POST',
       headers: { Authorization: String(this.#fleet.variables.SWITCHBOARD_KEY) },
     });
     const timer = setTimeout(() => outgoing.destroy(new Error(`${server} does not finish ${action}`)), PATIENCE_MS);
     try {
-      const [response] = await once(outgoing.end(serialize({ source: String(action), parameters, ids })), 'response');
+      const [response] = await once(outgoing.end(body), 'response');
       const { result, error } = deserialize(await buffer(response));
       if (error) throw new Error(`${action} fails at ${server}: ${error}`);
       return result;

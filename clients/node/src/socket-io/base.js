@@ -8,9 +8,6 @@ class Placeholder extends EventEmitter {}
 
 export const Adapter = /** @type {typeof import('socket.io-adapter').Adapter} */ (/** @type {unknown} */ (Placeholder));
 
-/** Classes of the servers that have passed the checks. @type {WeakSet<Function>} */
-const accepted = new WeakSet();
-
 /**
  * Derives `Adapter` from the default adapter of a server. Throws for an unsupported version.
  * @param {any} nsp
@@ -20,25 +17,29 @@ export function adoptBase(nsp) {
     throw new Error('the adapter of Switchboard needs Socket.IO 4.0.0 or later, and this server has an older one');
   }
 
-  const Server = originalClassOf(nsp.server);
-  if (accepted.has(Server)) return;
-
-  const Default = new Server().adapter();
+  const Default = defaultAdapterOf(nsp.server);
   if (Object.getPrototypeOf(Adapter) === EventEmitter) {
     Object.setPrototypeOf(Adapter, Default);
     Object.setPrototypeOf(Adapter.prototype, Default.prototype);
   } else if ('broadcastWithAck' in Default.prototype !== 'broadcastWithAck' in Adapter.prototype) {
     throw new Error("the adapter of Switchboard can't serve Socket.IO before 4.5 beside a later one in one process");
   }
-  accepted.add(Server);
 }
 
-/**
- * Class `Server` of Socket.IO. The constructor of an application's subclass could have effects.
- * @param {object} server
- */
-function originalClassOf(server) {
+/** @param {object} server */
+function defaultAdapterOf(server) {
+  // The constructor of an application's subclass could have effects.
   let prototype = Object.getPrototypeOf(server);
   while ('adapter' in Object.getPrototypeOf(prototype)) prototype = Object.getPrototypeOf(prototype);
-  return prototype.constructor;
+
+  const Server = prototype.constructor;
+  if (Server.prototype === prototype) return new Server().adapter();
+
+  // Under Bun, Socket.IO overwrites its `constructor`, and every module has `require`. Inside a
+  // `try`, bundlers accept a missing package.
+  try {
+    return require('socket.io-adapter').Adapter;
+  } catch (cause) {
+    throw new Error('the adapter of Switchboard needs the `socket.io-adapter` of your Socket.IO; install it', { cause });
+  }
 }

@@ -78,8 +78,9 @@ export function createAdapter(settings) {
    * @param {any} nsp
    */
   function adapterOf(nsp) {
-    adoptBase(nsp);
     const hub = hubs.get(nsp.server);
+    if (!hub) adoptBase(nsp);
+
     const needsHub = !hub || (hub.isClosing && nsp.name === '/');
     return new SwitchboardAdapter(nsp, needsHub ? openHub(nsp.server) : hub);
   }
