@@ -50,7 +50,7 @@ export async function changeOfPatterns(fleet) {
   }
   const stage = await Stage.open(fleet);
   await stage.join({ b1: ['t:y'], b2: ['t:y'] });
-  await eventually('the pattern takes effect', async () => (await shareAtC(fleet, stage, ['t:y'])) < 0.02);
+  await eventually('the pattern takes effect', async () => (await shareAtC(stage, ['t:y'])) < 0.02);
 }
 
 /**

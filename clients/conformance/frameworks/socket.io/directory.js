@@ -1,13 +1,9 @@
 /** Checks of what Redis can't do. */
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { PATIENCE_MS, becomes, eventually } from '../../harness/time.js';
 import { Stage } from './stage.js';
 
-/**
- * @import { Fleet } from '../engine/fleet.js'
- * @import { Check } from '../engine/framework.js'
- */
+/** @import { Check } from '../engine/framework.js' */
 
 /** @type {Check} */
 export async function users(fleet) {
@@ -59,10 +55,10 @@ export async function targeting(fleet) {
   const stage = await Stage.open(fleet);
   const room = fleet.name('t:room');
   await stage.join({ b1: [room], b2: [room] });
-  assert((await shareAtC(fleet, stage, [])) > 1, 'the measurement misses a payload for all servers');
-  if (!fleet.variables.TARGETED) return assert((await shareAtC(fleet, stage, [room])) > 1, 'the room is targeted');
+  assert((await shareAtC(stage, [])) > 1, 'the measurement misses a payload for all servers');
+  if (!fleet.variables.TARGETED) return assert((await shareAtC(stage, [room])) > 1, 'the room is targeted');
   // After a join or a start, an adapter may send to all servers for a while.
-  await eventually('the server without members is spared', async () => (await shareAtC(fleet, stage, [room])) < 0.02);
+  await eventually('the server without members is spared', async () => (await shareAtC(stage, [room])) < 0.02);
   const path = `/v1/topics/${encodeURIComponent(room)}`;
   const members = async () =>
     (await fleet.service.get(`${path}/members`)).members.map((/** @type {any} */ { user }) => user);
@@ -73,15 +69,27 @@ export async function targeting(fleet) {
 }
 
 /**
- * Emits a large payload at `a`, and returns the share of its size that the process `c` has read.
- * @param {Fleet} fleet
+ * Emits a large payload at `a`, and returns the share of its size that the process `c` has parsed.
+ * The counters of the kernel leave out the bytes that Bun receives.
  * @param {Stage} stage
  * @param {string[]} rooms with the members `b1` and `b2`, or none for all clients
  */
-export async function shareAtC(fleet, stage, rooms) {
-  const [bytes, file] = [1_000_000, `/proc/${fleet.servers[2].process.pid}/io`];
-  const bytesRead = () => Number(/^rchar: (\d+)/m.exec(readFileSync(file, 'utf8'))?.[1]);
-  const before = bytesRead();
+export async function shareAtC(stage, rooms) {
+  const bytes = 1_000_000;
+  await stage.at('c', () => {
+    const { parse } = JSON;
+    let length = 0;
+    JSON.parse = (text, reviver) => {
+      length += text.length;
+      return parse(text, reviver);
+    };
+
+    Reflect.set(globalThis, 'endMeasurement', () => {
+      JSON.parse = parse;
+      return length;
+    });
+  });
+
   const got = await stage.step(
     'a',
     ({ io }, rooms, bytes) => io.to(rooms).emit('large', 'x'.repeat(bytes)),
@@ -89,5 +97,5 @@ export async function shareAtC(fleet, stage, rooms) {
     bytes,
   );
   assert.deepEqual(Object.keys(got), rooms.length > 0 ? ['b1', 'b2'] : stage.names);
-  return (bytesRead() - before) / bytes;
+  return (await stage.at('c', () => Reflect.get(globalThis, 'endMeasurement')())) / bytes;
 }

@@ -21,7 +21,6 @@ function tagged(value) {
   if (Buffer.isBuffer(value)) return ['bytes', value.toString('base64')];
   if (value instanceof ArrayBuffer) return ['memory', [...new Uint8Array(value)]];
   if (value instanceof Uint8Array) return ['view', [...value]];
-  if (value instanceof Map) return ['map', Array.from(value, tagged)];
   if (value instanceof Date) return ['date', value.getTime()];
   if (value instanceof Set) return ['set', Array.from(value, tagged)];
   if (Array.isArray(value)) return ['array', Array.from(value, tagged)];
@@ -40,7 +39,6 @@ function untagged([type, content]) {
   if (type === 'bytes') return Buffer.from(content, 'base64');
   if (type === 'memory') return new Uint8Array(content).buffer;
   if (type === 'view') return new Uint8Array(content);
-  if (type === 'map') return new Map(content.map(untagged));
   if (type === 'date') return new Date(content);
   if (type === 'set') return new Set(content.map(untagged));
   if (type === 'array') return content.map(untagged);
