@@ -11,17 +11,15 @@ import java.util.concurrent.CompletionStage;
  * @param timeout time for the answer
  * @param granted revision at which the connection was granted
  * @param aborted completes if the call ends without an answer
- * @param trace trace context of the call, or null
  */
 public record IncomingCall(String id, String event, String json, Duration timeout, long granted,
-        CompletionStage<Abort> aborted, Trace trace) {
+        CompletionStage<Abort> aborted) {
     /** Reason why a call needs no answer any more. */
     public enum Abort { TIMEOUT, CANCELLED, DISCONNECTED }
 
-    /** Call without a trace context. */
-    public IncomingCall(String id, String event, String json, Duration timeout, long granted,
-            CompletionStage<Abort> aborted) {
-        this(id, event, json, timeout, granted, aborted, null);
+    /** Trace context of the call, or null. */
+    public Trace trace() {
+        return aborted instanceof CallContext context ? context.trace : null;
     }
 
     /** Data of the call, as a new tree like that of {@link Message#data}. */

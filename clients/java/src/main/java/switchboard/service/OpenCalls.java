@@ -52,7 +52,7 @@ final class OpenCalls {
         long timeoutMs = call.path("timeout_ms").asLong();
         IncomingCall incoming = new IncomingCall(Json.text(call, "id"), Json.text(call, "event"),
                 call.path("data").asText("null"), Duration.ofMillis(timeoutMs), call.path("granted").asLong(),
-                open.aborted.minimalCompletionStage(), trace);
+                new CallContext(open.aborted, trace));
 
         open.begin(timeoutMs);
         if (!sockets.enqueue(socket, () -> open.run(client, incoming), incoming.json().length())) {
