@@ -17,7 +17,10 @@ function untilConnections(user, count) {
   return eventually(async () => assert.equal((await service.user(user)).connections.length, count));
 }
 
-/** @type {Record<string, { middleware?: (socket: any, next: () => void) => void, handler?: (socket: any) => void }>} */
+/**
+ * @type {Record<string, { middleware?: (socket: any, next: () => void) => void,
+ *   handler?: (socket: any) => void }>}
+ */
 const HABITS = {
   'leaves all rooms': { handler: (socket) => socket.leaveAll() },
   'loses its listeners': { handler: (socket) => socket.removeAllListeners() },

@@ -26,7 +26,7 @@ export const FAULTS = {
 /** Time for which a load balancer is away when it restarts. */
 const RESTART_MS = 1000;
 
-/** Block after which the carrier takes a server for stalled, while its stream and its lease hold. */
+/** Block after which the carrier takes a server for stalled, while its lease holds. */
 const SHORT_MS = Math.max(500, LEASE_MS / 20) + 700;
 
 /** Time in which the cluster repeats a notice of missed pushes. */

@@ -281,7 +281,7 @@ export class SwitchboardAdapter extends Adapter {
       if (!error) admission ??= this.#admit(socket);
       const refused = admission && (await admission);
 
-      // Socket.IO acts on `next` a tick later. The refusal of another socket must not get in between.
+      // Socket.IO acts on `next` a tick later. No other refusal may get in between.
       const conclude = () => this.#conclude(socket, next, error || refused);
       if (admission && this.nsp.server.opts?.cleanupEmptyChildNamespaces) setImmediate(conclude);
       else conclude();

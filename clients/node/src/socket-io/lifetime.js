@@ -1,14 +1,17 @@
 /**
  * Hooks for the start and the end of sockets and servers. The calls of an adapter and the events of
- * a socket don't tell these reliably: applications change IDs, leave all rooms and remove listeners.
+ * a socket don't tell these: applications change IDs, leave all rooms and remove listeners.
  */
 
-/** Ends of the sockets of each connection, which share a listener. @type {WeakMap<object, Set<() => void>>} */
+/**
+ * Ends of the sockets of each connection, which share a listener.
+ * @type {WeakMap<object, Set<() => void>>}
+ */
 const endsByConnection = new WeakMap();
 
 /**
  * @param {any} socket that has not connected yet
- * @param {{ onConnect: () => void, onEnd: () => void }} hooks each precedes the application's handlers
+ * @param {{ onConnect: () => void, onEnd: () => void }} hooks each precedes the handlers
  * @returns {() => void} reports the end of a socket that will not connect
  */
 export function watchSocket(socket, { onConnect, onEnd }) {

@@ -10,7 +10,7 @@ export const EVENT = 'socket.io';
  * @typedef {string | number} QuestionId a number in the questions of 0.4.0
  * @typedef {[type: 'bytes' | 'date', ...path: (string | number)[]]} Special
  * @typedef {[text: string, ...path: (string | number)[]]} OddNumber NaN or an infinity
- * @typedef {{ special: Special[], numbers?: OddNumber[], attachments: Buffer[] | undefined }} Extras
+ * @typedef {{ special: Special[], numbers?: OddNumber[], attachments?: Buffer[] }} Extras
  *   With `attachments`, the JSON has the length of bytes in their place, and otherwise their base64
  */
 

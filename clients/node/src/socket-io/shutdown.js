@@ -15,7 +15,7 @@ import { SwitchboardError } from '../errors.js';
 /** Time for the last messages of a session. */
 const FLUSH_WITHIN_MS = 2000;
 
-/** Time after the close in which a message opens a session. A periodic emit must not do so for ever. */
+/** Time after the close in which a message opens a session. A periodic emit would never stop. */
 const LATE_MESSAGES_MS = 30_000;
 
 /**
