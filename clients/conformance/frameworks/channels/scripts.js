@@ -1,6 +1,6 @@
 /** Fixed scripts. A value in an operation is a literal of Python. */
 import assert from 'node:assert/strict';
-import { Stage } from './stage.js';
+import { EMITTER, Stage } from './stage.js';
 
 /** @import { Script } from '../engine/framework.js' */
 
@@ -106,6 +106,26 @@ export async function worker(fleet, transcript) {
   for (const job of jobs.slice(3)) await sender.perform('send', channel, job);
   await reader.inbox.until('gets the last job', (messages) => messages.includes(jobs.at(-1)));
   await stage.act('jobs from before and after the start of the worker', sender);
+}
+
+/**
+ * A command sends a job and adds its channel to a group, and ends before any worker reads.
+ * @type {Script}
+ */
+export async function lateWorker(fleet, transcript) {
+  const stage = new Stage(fleet, transcript);
+  const channel = fleet.name('jobs');
+  const group = fleet.name('group');
+  const [a, b] = await stage.trio();
+
+  const steps = [
+    ['send', channel, '1'],
+    ['group_add', group, channel],
+  ];
+  await fleet.run(EMITTER, { STEPS: JSON.stringify(steps), ENDS_IN_ORDER: 'yes' });
+  await stage.act('its job', b, ['receive', channel]);
+  await stage.act('to the group', a, ['group_send', group, '2']);
+  await stage.act('the job of the group', b, ['receive', channel], ['group_discard', group, channel]);
 }
 
 /** @type {Script} */
