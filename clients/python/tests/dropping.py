@@ -40,8 +40,13 @@ class Dropping(ClusterTest):
         await self.becomes(lambda: self.service.push_to_session(str(session), 1), "offline", lambda one: one.outcome)
 
     async def test_a_manager_for_each_task_needs_no_garbage_collection(self) -> None:
+        # With this key, no manager of another test shares the connections.
+        key = unique("unused")
+
         def task() -> None:
-            manager = SwitchboardManager(APIS, write_only=True, channel=unique("tasks"), on_error=lambda _: None)
+            manager = SwitchboardManager(
+                APIS, key=key, write_only=True, channel=unique("tasks"), on_error=lambda _: None
+            )
             SocketIO(message_queue=None, client_manager=manager, async_mode="threading").emit("done")
 
         before = resources()
