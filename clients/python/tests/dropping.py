@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+import socketio
 from flask_socketio import SocketIO
 from kit import APIS, PATIENCE, ClusterTest, Recorder, effort, eventually, unique
 from relaying import Peer, held
@@ -15,7 +16,7 @@ from relaying import Peer, held
 from switchboard_service import AsyncService, Message, Registry, Service
 from switchboard_service._relay import LoopThread, RelaySettings, Sender
 from switchboard_service.channels import SwitchboardChannelLayer
-from switchboard_service.socketio import SwitchboardManager
+from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 
 
 def resources() -> set[object]:
@@ -63,6 +64,18 @@ class Dropping(ClusterTest):
         async def task() -> None:
             layer = SwitchboardChannelLayer(APIS, lease=60)
             await layer.group_add(unique("group"), await layer.new_channel())
+
+        before = resources()
+        await task()
+        await self.released(before)
+
+    async def test_managers_of_servers_release_their_sessions(self) -> None:
+        async def task() -> None:
+            options: dict[str, Any] = {"channel": unique("tasks"), "lease": 60, "targeted": ["t:*"]}
+            blocking = socketio.Server(async_mode="threading", client_manager=SwitchboardManager(APIS, **options))
+            in_loop = socketio.AsyncServer(async_mode="asgi", client_manager=AsyncSwitchboardManager(APIS, **options))
+            await asyncio.to_thread(blocking.manager.ready)
+            await in_loop.manager.ready()
 
         before = resources()
         await task()

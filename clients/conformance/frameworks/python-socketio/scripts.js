@@ -86,7 +86,8 @@ export async function payloads(fleet, transcript) {
     { data: [1, 2] },
     { data: [[]] },
     { data: { text: 'ü😀\u2028\0\ud800', numbers: [0.1, -1e21, 2 ** 53], no: false } },
-    { data: bytes(0) },
+    // Older releases of Engine.IO take an empty frame of a client for its end.
+    { hex: '' },
     { values: [bytes(3), { nested: [bytes(300)] }] },
     { data: 'x'.repeat(44_900) },
     { data: bytes(100_000) },

@@ -101,6 +101,8 @@ async def carry_out(method: str, by: str = "server", **arguments: Any) -> Any:
     stands for several arguments of an event."""
     if "values" in arguments:
         arguments["data"] = tuple(arguments.pop("values"))
+    if "hex" in arguments:
+        arguments["data"] = bytes.fromhex(arguments.pop("hex"))
     if method == "enter_unawaited":
         return await enter_unawaited(**arguments)
     if method == "members":

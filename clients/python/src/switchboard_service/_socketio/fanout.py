@@ -14,9 +14,9 @@ PACKETS_PER_TURN = 256
 
 
 class Fanout:
-    def __init__(self, manager: Any) -> None:
+    def __init__(self, manager: Any, server: Any) -> None:
         self._manager = manager
-        self._server = manager.server
+        self._server = server
         self._packets = 0
 
     @staticmethod

@@ -133,7 +133,7 @@ class Hooks:
     def _make_state(self) -> ServerState:
         if self.write_only or self.server is None:
             raise RuntimeError("this needs the manager of a server, without write_only")
-        return ServerState(self._setup, self, self._send_packet)
+        return ServerState(self._setup, self)
 
     # Methods that the server calls
 

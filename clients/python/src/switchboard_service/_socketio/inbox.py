@@ -65,5 +65,7 @@ class Inbox:
             self._removed += size
             try:
                 await settled(job())
+            except ReferenceError:
+                log.debug("Switchboard: a message has arrived for a dropped manager", exc_info=True)
             except Exception:
                 log.exception("Switchboard: a handler has failed")

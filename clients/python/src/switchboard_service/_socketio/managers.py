@@ -19,10 +19,15 @@ from .server_state import ServerState
 class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
     """Replacement of `socketio.AsyncRedisManager`. Its session runs in the loop of the server."""
 
+    _state: ServerState | None = None
+
     def __init__(self, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
         """`apis` are URLs of some gateways. Nothing is opened before the first use."""
         super().__init__(AsyncMode(), apis, **options)
-        self._state: ServerState | None = None
+
+    def __del__(self) -> None:
+        if state := self._current():
+            state.relay.loop.call_soon_threadsafe(lambda: state.mode.spawn(state.close()))
 
     async def ready(self) -> None:
         """Opens the session before the first client does. Raises `SwitchboardError` if the cluster

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import weakref
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -45,13 +46,12 @@ class Setup:
 class ServerState:
     """Created in the loop of its relay."""
 
-    def __init__(self, setup: Setup, manager: Any, send_packet: Callable[[str, Any], object]) -> None:
-        self.manager = manager
-        self.server = manager.server
+    def __init__(self, setup: Setup, manager: Any) -> None:
+        # The loop holds this state, and must not keep a dropped manager alive.
+        self.manager = weakref.proxy(manager)
+        self.server = weakref.proxy(manager.server)
         self.mode = setup.mode
         self.routes = setup.routes
-        self.send_packet = send_packet
-        """Method of Engine.IO, without the wait of a `PacketGate`."""
         self.peers: dict[str, Peer] = {}
         self.gates: dict[str, PacketGate] = {}
         self.has_exclusives = False
@@ -62,7 +62,7 @@ class ServerState:
         self.members = Members(self._questions, self._sockets_in)
         self.agreement = Agreement(self.relay, self._questions, setup.routes)
         self.inbox = Inbox(setup.mode)
-        self._fanout = Fanout(manager) if self.server.is_asyncio_based() else None
+        self._fanout = Fanout(self.manager, self.server) if self.server.is_asyncio_based() else None
 
         self._on_missed = setup.on_missed
         self._lock = threading.RLock()
@@ -107,6 +107,10 @@ class ServerState:
             if self.peers.pop(peer.socket.sid, None):
                 del peer.gate.peers[peer.socket.namespace]
         self.forget_gate(peer.gate)
+
+    def send_packet(self, eio_sid: str, packet: Any) -> object:
+        """Method of Engine.IO, without the wait of a `PacketGate`."""
+        return self.manager._send_packet(eio_sid, packet)
 
     def forget_gate(self, gate: PacketGate) -> None:
         with self._lock:
@@ -161,6 +165,9 @@ class ServerState:
         return None
 
     def _sockets_in(self, namespace: str, room: Any) -> list[Socket]:
+        if not self.peers:
+            return []
+
         peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
         return [peer.socket for peer in peers if peer and not peer.is_released]
 
