@@ -1,12 +1,11 @@
 # The rows of .ci/versions. Their cases are those that depend most on a runtime or a framework.
 # shellcheck shell=bash disable=SC2154 # the script sets `copies`, `end`, `program` and `work`
 
-# conformance SERVER
+# conformance SERVER [CASE...]
 conformance() {
     .ci/packages clients/conformance
     node "$copies/clients/conformance/run.js" --program "$program" --server "$1" \
-        welcome payloads awkward-payloads order join newest-wins calls server-calls wrong-key \
-        killed-carrier shutdown
+        welcome payloads order join newest-wins calls server-calls wrong-key "${@:2}" killed-carrier shutdown
 }
 
 # equals_redis FRAMEWORK VARIANT
@@ -38,10 +37,11 @@ test_react() {
 test_node() {
     use_node
     clients/node/test/conformance --build
-    conformance clients/node/test/conformance
+    conformance clients/node/test/conformance awkward-payloads
     with_cluster clients/node/test/with-cluster network.js
 }
 
+# Without `awkward-payloads`: Bun's JSON.stringify blocks a server too long for 30,000 levels.
 test_bun() {
     use_node
     use_bun
@@ -68,7 +68,7 @@ test_socket_io_between() {
 
 test_python() {
     use_python "$(version python)"
-    conformance clients/python/tests/conformance
+    conformance clients/python/tests/conformance awkward-payloads
     with_cluster clients/python/tests/with-cluster with_tokens data_types networks dropping greenlets health
 }
 
@@ -96,7 +96,7 @@ test_go() {
     use_conda go-nocgo "$(version go)"
     unset GOROOT
     clients/go/conformance/run --build
-    conformance clients/go/conformance/run
+    conformance clients/go/conformance/run awkward-payloads
     [[ $end == oldest ]] || with_cluster clients/go/test
 }
 
@@ -104,7 +104,7 @@ test_java() {
     use_conda openjdk "$(version java)"
     use_jackson
     clients/java/conformance/run --build
-    conformance clients/java/conformance/run
+    conformance clients/java/conformance/run awkward-payloads
     [[ $end == oldest ]] || with_cluster clients/java/test
 }
 
