@@ -17,6 +17,11 @@ public record IncomingCall(String id, String event, String json, Duration timeou
     /** Reason why a call needs no answer any more. */
     public enum Abort { TIMEOUT, CANCELLED, DISCONNECTED }
 
+    /** Trace context of the call, or null. */
+    public Trace trace() {
+        return aborted instanceof CallContext context ? context.trace : null;
+    }
+
     /** Data of the call, as a new tree like that of {@link Message#data}. */
     public JsonNode data() {
         return Json.readPayload(json);
