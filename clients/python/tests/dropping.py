@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import socketio
 from flask_socketio import SocketIO
-from kit import APIS, PATIENCE, ClusterTest, Recorder, effort, eventually, unique
+from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, effort, eventually, unique
 from relaying import Peer, held
 
 from switchboard_service import AsyncService, Message, Registry, Service
@@ -70,16 +70,20 @@ class Dropping(ClusterTest):
         await self.released(before)
 
     async def test_managers_of_servers_release_their_sessions(self) -> None:
-        async def task() -> None:
+        async def task() -> list[str]:
             options: dict[str, Any] = {"channel": unique("tasks"), "lease": 60, "targeted": ["t:*"]}
             blocking = socketio.Server(async_mode="threading", client_manager=SwitchboardManager(APIS, **options))
             in_loop = socketio.AsyncServer(async_mode="asgi", client_manager=AsyncSwitchboardManager(APIS, **options))
             await asyncio.to_thread(blocking.manager.ready)
             await in_loop.manager.ready()
+            return [server.manager.status().session for server in (blocking, in_loop)]
 
         before = resources()
-        await task()
+        sessions = await task()
         await self.released(before)
+
+        for session in sessions:
+            await self.ended(session)
 
     async def test_queued_messages_are_sent_first(self) -> None:
         base = unique("$test")
@@ -123,10 +127,26 @@ class Dropping(ClusterTest):
         await use_async()
         await self.released(before)
 
+    async def test_a_finalizer_of_the_application_can_use_its_service(self) -> None:
+        found = []
+
+        class Owner:
+            def __init__(self, service: Service) -> None:
+                self.service = service
+                self.cycle = self
+
+            def __del__(self) -> None:
+                with self.service:
+                    found.append(self.service.user(unique("absent")).online)
+
+        Owner(Service(APIS, deadline=PATIENCE))
+        gc.collect()
+        await eventually(lambda: found == [False])
+
     async def test_a_registry_ends_its_session_unless_a_socket_or_a_handler_needs_it(self) -> None:
         client = Recorder()
         inbox: list[Message] = []
-        registries = [Registry(APIS, lease=60, reattach=60, on_message=one) for one in (None, None, inbox.append)]
+        registries = [Registry(APIS, lease=60, on_message=one) for one in (None, None, inbox.append)]
         await asyncio.wait_for(asyncio.gather(*(registry.ready() for registry in registries)), PATIENCE)
         await self.connect(registries[1], client)
         unused, serving, listening = (str(registry.session) for registry in registries)
@@ -134,9 +154,9 @@ class Dropping(ClusterTest):
         registries.clear()
         gc.collect()
         await self.ended(unused)
-        await self.service.push_to_user(client.user, 1)
-        await self.service.push_to_session(listening, 2)
+        await self.service.push_to_user(client.user, 1, **PATIENT)
+        await self.service.push_to_session(listening, 2, **PATIENT)
         await eventually(lambda: client.data and inbox)
 
-        await self.service.disconnect(client.user)
+        await self.service.disconnect(client.user, timeout=30)
         await self.ended(serving)

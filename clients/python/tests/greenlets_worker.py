@@ -19,7 +19,8 @@ def main() -> None:
     # A name takes a further greenlet, for its lookup.
     api = sys.argv[1].replace("127.0.0.1", "localhost")
     group = uuid.uuid4().hex
-    receiver = SwitchboardChannelLayer(api, lease=60)
+    # With `on_error`, this layer has another greenlet than the senders.
+    receiver = SwitchboardChannelLayer(api, lease=60, reattach=60, expiry=600, on_error=print)
 
     async def join() -> str:
         channel = await receiver.new_channel()

@@ -24,7 +24,7 @@ class Health(ClusterTest):
         self.assertEqual((registry.status().state, registry.status().healthy), ("closed", False))
 
     async def test_events_alternate_with_a_deliver_url_although_a_handler_fails(self) -> None:
-        events = []
+        events: list[str] = []
 
         def lost(error: SwitchboardError) -> None:
             events.append("lost")
@@ -41,12 +41,13 @@ class Health(ClusterTest):
 
         def breaks() -> bool:
             wire.cut()
-            return bool(events)
+            status = registry.status()
+            # A busy machine may have lost and regained the cluster before.
+            return events[-1:] == ["lost"] and (status.state, status.pending_changes) == ("disconnected", 1)
 
         wire.hold()
         registry.register(unique("user"), Recorder())
         await eventually(breaks)
-        self.assertEqual((registry.status().state, registry.status().pending_changes), ("disconnected", 1))
 
         wire.resume()
         await eventually(lambda: events[-1] == "regained")

@@ -12,7 +12,7 @@ import time
 import unittest
 import uuid
 from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -21,6 +21,7 @@ from urllib.parse import urlsplit
 import httpx
 
 from switchboard_service import AsyncService, Message, Registration, Registry, SwitchboardError
+from switchboard_service._stream_link import StreamLink
 
 APIS = os.environ["SWITCHBOARD_APIS"].split(",")
 
@@ -162,6 +163,16 @@ class _Lines(logging.Handler):
         self.lines.append(self.format(record))
 
 
+async def _run_patiently(link: StreamLink, run: Callable[[StreamLink], Awaitable[None]] = StreamLink.run) -> None:
+    """Runs a session stream on a machine where any process can stand still for seconds."""
+    link._identity.setdefault("reattach_ms", link._identity["lease_ms"])
+
+    # In an outage, `ready` and joins return unconfirmed. Tests cause one only by other addresses.
+    is_direct = all(endpoint.url in APIS for endpoint in link._transport.cluster.in_turn())
+    with patch.object(link._session, "expect_results", lambda: None) if is_direct else nullcontext():
+        await run(link)
+
+
 class ClusterTest(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
         loop = asyncio.get_running_loop()
@@ -171,6 +182,8 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(self.service.close)
         # Session streams begin at the first of their gateways, where a test may have its relay.
         self.enterContext(patch("secrets.randbelow", return_value=0))
+        self.enterContext(patch.object(StreamLink, "run", _run_patiently))
+
         self._log = _Lines()
         logger = logging.getLogger("switchboard_service")
         logger.addHandler(self._log)
@@ -192,12 +205,7 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(found, expected)
 
     def registry(self, apis: str | list[str] = APIS, **settings: Any) -> Registry:
-        settings.setdefault("lease", 60)
-        if "deliver_url" not in settings:
-            # A busy machine can need more than the default time to replace a stream.
-            settings.setdefault("reattach", settings["lease"])
-
-        registry = Registry(apis, **settings)
+        registry = Registry(apis, **{"lease": 60, **settings})
         self.addAsyncCleanup(registry.close)
         return registry
 

@@ -29,7 +29,7 @@ class Peer:
     def __init__(self, base: str, apis: Any) -> None:
         self.messages: list[bytes] = []
         self.errors: list[SwitchboardError] = []
-        self.settings = RelaySettings(base, apis, lease=60, reattach=60, deadline=PATIENCE, on_error=self.errors.append)
+        self.settings = RelaySettings(base, apis, lease=60, deadline=PATIENCE, on_error=self.errors.append)
         self.relay = Relay(self.settings, self.messages.append)
 
     @property

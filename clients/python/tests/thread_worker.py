@@ -16,6 +16,14 @@ class Resource:
 thread = LoopThread(Resource)
 
 
+class Reporter:
+    """Stands for an adapter whose last `on_error` emits by another one."""
+
+    async def close(self) -> None:
+        thread.get()
+        print("reported", end=", ")
+
+
 def fail_starts() -> None:
     faults = {
         "socket.socketpair": OSError("too many open files"),
@@ -47,6 +55,9 @@ def in_child() -> None:
 
 if sys.argv[1] == "failures":
     fail_starts()
+elif sys.argv[1] == "exit":
+    reporter = LoopThread(Reporter)
+    reporter.get()
 else:
     child = multiprocessing.get_context("fork").Process(target=in_child)
     child.start()

@@ -93,7 +93,8 @@ class Pools(_PerProcess[Pool]):
 
     def __del__(self) -> None:
         super().__del__()
-        for pool in self._values.values():
+        # A later finalizer in the same reference cycle may use the service, and gets a new pool.
+        if pool := self._values.pop(this_process(), None):
             pool.close()
 
     def _make(self, tls: ssl.SSLContext) -> Pool:

@@ -1,6 +1,6 @@
 """Event loop in a thread, for blocking callers and for callers whose loops end soon.
 
-All adapters of a process share the thread. A dropped adapter is often part of a reference cycle,
+The adapters of a process share the thread. A dropped adapter is often part of a reference cycle,
 and hundreds of those can wait for the garbage collector.
 
 Under gevent and eventlet the thread is a greenlet. It is created at the first use, because a worker
@@ -50,8 +50,10 @@ class LoopThread(Generic[T]):
     The object is closed when this owner is dropped, so it must not refer to the owner. Its `close`
     ends its tasks, because the loop may go on."""
 
-    def __init__(self, make: Callable[[], T]) -> None:
+    def __init__(self, make: Callable[[], T], *, may_block: bool = False) -> None:
+        """An object that `may_block` gets its own thread, because it could wait for another one."""
         self._make = make
+        self._may_block = may_block
         self._tenants: dict[Process, _Tenant[T]] = {}
 
     def __del__(self) -> None:
@@ -86,7 +88,8 @@ class LoopThread(Generic[T]):
             self._tenants.pop(process, None)
 
         call_at_exit(_close_all, process)
-        return self._tenants.setdefault(process, _Tenant(_current_host()))
+        host = _private_host() if self._may_block else _shared_host()
+        return self._tenants.setdefault(process, _Tenant(host))
 
 
 class _Host:
@@ -117,6 +120,7 @@ class _Tenant(Generic[T]):
         self.value: T | None = None
         self.process = this_process()
         self._host: _Host | None = host
+        self._weak_host = weakref.ref(host)
         self._loop = host.loop
         self._loop_ended = host.ended
         self._work: set[Future[Any]] = set()
@@ -149,7 +153,7 @@ class _Tenant(Generic[T]):
             return
 
         self._await(self._closed, CLOSE_WAIT)
-        if self._closed.done() and self.process not in _hosts:
+        if self._closed.done() and self._weak_host() is None:
             self._await(self._loop_ended, CLOSE_WAIT)
 
     def _await(self, future: Future[Any], seconds: float) -> None:
@@ -193,10 +197,16 @@ class _Tenant(Generic[T]):
             self._closed.set_result(None)
 
 
-def _current_host() -> _Host:
+def _private_host() -> _Host:
+    host = _Host(HiddenLoop())
+    host.start()
+    return host
+
+
+def _shared_host() -> _Host:
     process = this_process()
     host = _hosts.get(process)
-    if host and not host.ended.done():
+    if host and not (host.loop.is_closed() or host.ended.done()):
         return host
 
     # Other threads can get here while the loop opens its files.
@@ -226,8 +236,13 @@ def _call_soon(loop: HiddenLoop, owner: Process, callback: Callable[[], object])
 
 
 def _close_all() -> None:
-    own = [tenant for tenant in _tenants.copy() if tenant.process == this_process()]
-    for tenant in own:
-        tenant.close_soon()
-    for tenant in own:
-        tenant.await_close()
+    awaited: set[_Tenant[Any]] = set()
+
+    # The last `on_error` of one adapter can start another one.
+    for _ in range(2):
+        own = [tenant for tenant in _tenants.copy() if tenant.process == this_process() and tenant not in awaited]
+        awaited.update(own)
+        for tenant in own:
+            tenant.close_soon()
+        for tenant in own:
+            tenant.await_close()

@@ -88,7 +88,7 @@ class SwitchboardChannelLayer(BaseLayer):
         self._was_closed = False
         self._sends = itertools.count()
         limits = Limits(expiry, group_expiry, partial(_capacity_of, weakref.ref(self), capacity))
-        self._thread = LoopThread(partial(Exchange, self._settings, limits))
+        self._thread = LoopThread(partial(Exchange, self._settings, limits), may_block=on_error is not None)
 
     async def ready(self) -> None:
         """Opens the session before the first consumer does. Raises `SwitchboardError` if the
