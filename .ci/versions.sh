@@ -49,6 +49,9 @@ test_bun() {
     use_npm "socket.io@$(end=newest version socket.io)"
     equals_redis socket.io mixed
     conformance "'$SERVER_RUNTIME' '$copies/clients/node/test/conformance-server.js'"
+
+    # The WebSocket of the oldest Bun ignores `lookup`, and so the name that these tests make up.
+    [[ $end == newest ]] || return 0
     with_cluster env --chdir "$copies/clients/node/test" "$SERVER_RUNTIME" test --timeout 300000 ./network.js
 }
 
