@@ -35,5 +35,5 @@ for (const name of positionals.length > 0 ? positionals : DUTIES.keys()) {
   }
 }
 
-await example.process.kill();
+await example.stop();
 process.exit();

@@ -1,9 +1,6 @@
 /** Duties of a server in production, which its library can't take over. */
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
-import { get } from 'node:http';
-import { createInterface } from 'node:readline';
-import { eventually, show } from '../harness/time.js';
+import { eventually } from '../harness/time.js';
 import { CLOSE } from './control.js';
 
 /** @import { Example, Visitor } from '../harness/example.js' */
@@ -51,7 +48,7 @@ async function write(example) {
 
 /** @param {Example} example */
 async function drain(example) {
-  await example.run({});
+  await example.runSteadily();
   const visitor = await example.connect();
   const path = `/v1/gateways/${encodeURIComponent(visitor.gateway)}/drain`;
 
@@ -67,31 +64,14 @@ async function drain(example) {
 
 /** @param {Example} example */
 async function sigterm(example) {
-  // After a stall of the machine a library may be between two streams, and can't end its session.
-  let reason = '';
-  await eventually(
-    () => `the server ends its session at SIGTERM; the session ends as ${show(reason)}`,
-    async () => {
-      reason = await terminate(example);
-      return reason !== 'died' && reason !== 'expired';
-    },
-  );
-}
-
-/**
- * Stops a server with a client, and returns the reason for which its session ends.
- * @param {Example} example
- */
-async function terminate(example) {
-  await example.run({});
+  const carrier = await example.runSteadily();
   const visitor = await example.connect();
-  const reasons = await watchEnds(example);
 
   await example.process.terminate();
   const code = await visitor.closed('at SIGTERM');
   assert([GOING_AWAY, CLOSE.restart].includes(code), `SIGTERM closes a socket with ${code}`);
 
-  return eventually('the session ends', () => reasons.get(visitor.gateway));
+  await eventually('the server ends its session', () => carrier.hasSeenEnd);
 }
 
 /**
@@ -131,24 +111,4 @@ async function assertDropped(example, visitor, occasion) {
   visitor.socket.resume();
   await visitor.closed(occasion);
   example.process.assertRuns();
-}
-
-/**
- * Starts to collect the reasons for which sessions end, by the names of their processes.
- * @param {Example} example
- */
-async function watchEnds({ api }) {
-  const response = await eventually('a watch starts', async () => {
-    const request = get(`${api}/v1/watch?types=gateway.down`, { headers: { Accept: 'application/x-ndjson' }, agent: false });
-    const [attempt] = await once(request, 'response');
-    return attempt.statusCode === 200 && attempt;
-  });
-
-  /** @type {Map<string, string>} */
-  const reasons = new Map();
-  createInterface(response).on('line', (line) => {
-    const { gateway, reason } = JSON.parse(line || '{}');
-    if (gateway) reasons.set(gateway, reason);
-  });
-  return reasons;
 }

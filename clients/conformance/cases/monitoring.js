@@ -69,8 +69,10 @@ export async function slowClient(trial) {
 
   const push = () => service.attempt('POST', pushPath({ user: client.user }), { data: FLOOD.data, ack: 'none' });
   const flood = () => Promise.all(Array.from({ length: FLOOD.pushes }, push));
-  await flood();
-  await statusBecomes(witness, { queuedWrites: isPositive });
+  await eventually('the status has queued writes', async () => {
+    await flood();
+    return (await witness.succeed('status')).status.queuedWrites > 0;
+  });
 
   await eventually(`${client.name} is closed`, async () => {
     await flood();

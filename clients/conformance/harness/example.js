@@ -1,9 +1,9 @@
 /** Example of an own server, and clients that need not know its messages. */
 import { randomUUID } from 'node:crypto';
-import { isDeepStrictEqual } from 'node:util';
 import { WebSocket } from 'ws';
 import { PORT, Server } from './server.js';
 import { Service } from './service.js';
+import { SteadyCarrier } from './steady-carrier.js';
 import { LEASE_MS, eventually } from './time.js';
 
 /** @typedef {{ apis: string[], command: string, path: string, isOcpp: boolean }} ExampleSettings */
@@ -18,8 +18,10 @@ export class Example {
   #starts = 0;
   /** @type {Server | undefined} */
   #server;
-  /** @type {object | undefined} */
-  #times;
+  /** @type {SteadyCarrier | undefined} */
+  #carrier;
+  /** Session of the latest client. @type {string | undefined} */
+  #session;
 
   /**
    * @param {ExampleSettings} settings
@@ -31,8 +33,7 @@ export class Example {
     this.#network = network;
     this.#folder = folder;
     this.isOcpp = settings.isOcpp;
-    this.api = `${settings.apis[0]}`;
-    this.service = new Service(this.api, 'none');
+    this.service = new Service(`${settings.apis[0]}`, 'none');
   }
 
   get process() {
@@ -41,21 +42,38 @@ export class Example {
   }
 
   /**
-   * Starts the example, unless it runs with these times.
+   * Starts the example anew.
    * @param {Partial<typeof PATIENT>} times
+   * @param {string[]} [apis]
    */
-  async run(times) {
-    if (isDeepStrictEqual(times, this.#times) && this.process.exit === undefined) return;
-    await this.#server?.process.kill();
-    this.#times = times;
+  async run(times, apis = this.#settings.apis) {
+    await this.stop();
+    this.#carrier = undefined;
     this.#starts++;
 
-    const { apis, command } = this.#settings;
+    const { command } = this.#settings;
     const host = `${this.#network}.${this.#starts}`;
     const variables = { HOST: host, PORT: `${PORT}`, ...PATIENT, ...times };
     const settings = { apis, key: 'none', workers: 1, leaseMs: LEASE_MS, variables };
     this.#server = new Server(`example-${this.#starts}`, command, host, settings, this.#folder);
     await this.#server.listening;
+  }
+
+  /** Starts the example with a session that no stall ends, unless it runs so already. */
+  async runSteadily() {
+    if (this.#carrier && this.process.exit === undefined) return this.#carrier;
+
+    const carrier = new SteadyCarrier(`${this.#settings.apis[0]}`);
+    await this.run({}, [await carrier.listen(`${this.#network}.1`)]);
+    this.#carrier = carrier;
+    return carrier;
+  }
+
+  /** Kills the example, and ends its session, which later tests of the cluster would meet. */
+  async stop() {
+    await this.#server?.process.kill();
+    if (this.#session) await this.service.request('DELETE', `/v1/sessions/${this.#session}`, { fenced: true }, 410);
+    this.#session = undefined;
   }
 
   /** Opens a socket for a new user. */
@@ -74,6 +92,7 @@ export class Example {
       await eventually('a client is registered or closed', async () => {
         const [connection] = await this.service.connections(visitor.user);
         visitor.gateway = connection?.gateway ?? '';
+        if (connection) this.#session = `s-${connection.epoch}`;
         return visitor.closeCode ?? (connection && visitor.socket.readyState === WebSocket.OPEN);
       });
       return visitor.closeCode === undefined && visitor;
