@@ -101,6 +101,31 @@ test('each push of a batch has the trace context of the headers', LIMIT, async (
   assert.deepEqual(messages.map((message) => message.trace), [trace, trace]);
 });
 
+test('a client that works through a burst stays open until it stops', LIMIT, async (t) => {
+  const { registry } = await openServer(t);
+  /** @type {((isWritten: boolean) => void)[]} */
+  const writes = [];
+  const close = t.mock.fn();
+  const push = () => new Promise((resolve) => writes.push(resolve));
+  const { registration } = await connectClient(registry, 'url-burst', [], { client: { push, close } });
+
+  let now = performance.now();
+  const clock = t.mock.method(performance, 'now', () => now);
+  const deliver = () => registry.deliver({ id: `m-${writes.length}`, connections: [registration.connection], data: 1 });
+  const [first] = Array.from({ length: 1100 }, deliver);
+
+  now += 2000;
+  writes[0]?.(true);
+  await first;
+  deliver();
+  assert.equal(close.mock.callCount(), 0);
+
+  now += 2000;
+  await deliver();
+  clock.mock.restore();
+  assert.deepEqual(close.mock.calls[0]?.arguments, [4130, 'slow_consumer']);
+});
+
 test('a payload or a reply that is too deep for JSON.stringify fails no other push of its batch', LIMIT, async (t) => {
   const { registry } = await openServer(t, { deliverBatches: true });
   const deep = JSON.parse(`${'['.repeat(30_000)}${']'.repeat(30_000)}`);

@@ -1,9 +1,13 @@
 /** Connections to the cluster: names, silent peers, and objects that the application drops. */
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { randomInt, randomUUID } from 'node:crypto';
 import dns from 'node:dns';
 import { once } from 'node:events';
-import { connect, createServer } from 'node:net';
+import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises';
+import net, { connect, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { test } from 'node:test';
 import { Registry, Service } from 'switchboard-service';
 import { LIMIT, PATIENCE_MS, apis, connectClient, eventually } from './testbed.js';
@@ -19,8 +23,17 @@ const NAME = 'gateways.localhost';
 /** Times of a service that soon gives up a silent address, and tries for long. */
 const HASTY = { attemptMs: 1000, deadlineMs: PATIENCE_MS };
 
+/** Program that listens with a backlog of 1, and accepts nothing until its input ends. */
+const FROZEN_LISTENER = `
+  net.createServer().listen({ host: process.argv[1], port: process.argv[2], backlog: 1 }, () => {
+    fs.writeSync(1, 'listening');
+    fs.readFileSync(0);
+    process.exit();
+  });`;
+
 /** Listener at one address of the name. It leads to a gateway, unless it has another `serve`. */
 class Host {
+  api = `${apis[0]}`;
   /** @type {Set<Socket>} */
   sockets = new Set();
   /** All bytes from the library. */
@@ -42,7 +55,7 @@ class Host {
 
   /** @param {Socket} near */
   serve(near) {
-    const { hostname, port } = new URL(`${apis[0]}`);
+    const { hostname, port } = new URL(this.api);
     const far = connect(Number(port), hostname).on('error', () => near.destroy());
     far.on('data', (bytes) => (this.responses += bytes));
     near.on('close', () => far.destroy());
@@ -55,6 +68,24 @@ class Host {
     for (const socket of this.sockets) socket.destroy();
   }
 
+  /**
+   * Puts a listener with a full backlog in its place.
+   * @param {TestContext} t
+   */
+  async dropSyns(t) {
+    const { port } = /** @type {AddressInfo} */ (this.server.address());
+    await once(this.server.close(), 'close');
+
+    const listener = spawn('node', ['-e', FROZEN_LISTENER, this.address, `${port}`]);
+    t.after(() => listener.kill());
+    await once(listener.stdout, 'data');
+
+    // Linux queues one connection more than the backlog.
+    const fillers = range(2).map(() => connect(port, this.address).on('error', () => {}));
+    t.after(() => fillers.forEach((filler) => filler.destroy()));
+    await Promise.all(fillers.map((filler) => once(filler, 'connect')));
+  }
+
   close() {
     this.server.close();
     this.silence();
@@ -62,7 +93,7 @@ class Host {
 }
 
 /**
- * Gives the name some addresses until the end of the test.
+ * Gives the name, and `localhost`, some addresses until the end of the test.
  * @param {TestContext} t
  * @param {number} count
  */
@@ -79,7 +110,7 @@ async function openName(t, count) {
   const { lookup } = dns;
   /** @type {(name: string, options: dns.LookupOptions, done: (...result: any[]) => void) => void} */
   const resolve = (name, options, done) => {
-    if (name !== NAME) lookup(name, options, done);
+    if (name !== NAME && name !== 'localhost') lookup(name, options, done);
     else setImmediate(done, null, hosts.map(({ address }) => ({ address, family: 4 })));
   };
   Object.assign(dns, { lookup: resolve });
@@ -110,6 +141,42 @@ function silenceAllButLast(hosts) {
       if (working > 0) host.silence();
     });
   }
+}
+
+/**
+ * Sets whether Node itself leaves an address without a connection after 250 ms.
+ * @param {TestContext} t
+ * @param {boolean} isOn
+ */
+function setAutoSelection(t, isOn) {
+  const wasOn = net.getDefaultAutoSelectFamily();
+  net.setDefaultAutoSelectFamily(isOn);
+  t.after(() => net.setDefaultAutoSelectFamily(wasOn));
+}
+
+/**
+ * Starts a cluster whose certificate has the name `localhost`, and no address of a `Host`.
+ * @param {TestContext} t
+ */
+async function openSecureCluster(t) {
+  const parent = await mkdtemp(join(tmpdir(), 'secure-'));
+  const flags = ['dev', '--secure', '--ports=auto', '--directories=1', '--gateways=1', '--lease=60s'];
+  const env = { TMPDIR: parent };
+  const cluster = spawn(`${process.env.SWITCHBOARD_PROGRAM}`, flags, { env, stdio: ['ignore', 'pipe', 'ignore'] });
+  const exited = once(cluster, 'exit');
+  t.after(async () => {
+    cluster.kill();
+    await exited;
+    await rm(parent, { recursive: true, force: true });
+  });
+
+  let output = '';
+  cluster.stdout.on('data', (bytes) => (output += bytes));
+  const api = await eventually(() => JSON.parse(`${output.match(/^{.*/m)}`).gateways[0].api);
+
+  const folder = (await readdir(parent)).find((name) => name.startsWith('switchboard-dev-'));
+  const read = (/** @type {string} */ name) => readFile(`${parent}/${folder}/credentials/${name}`, 'utf8');
+  return { api: `https://${api}`, key: await read('key'), ca: await read('ca.pem') };
 }
 
 function collectGarbage() {
@@ -155,13 +222,76 @@ test('a call that one address refuses goes to all others', LIMIT, async (t) => {
   }
 
   const own = openService(t, { apis: url, attemptMs: PATIENCE_MS, deadlineMs: PATIENCE_MS });
+  setAutoSelection(t, false);
 
-  // After a stall of the machine, Node leaves an address before its connection is made.
-  await eventually(async () => {
-    for (const host of hosts) host.requests = '';
-    assert.equal((await own.call('nobody', 'ping')).outcome, 'not_sent');
-    assert.deepEqual(hosts.map(({ requests }) => requests.match(/POST/g)?.length), [1, 1, 1]);
+  assert.equal((await own.call('nobody', 'ping')).outcome, 'not_sent');
+  assert.deepEqual(hosts.map(({ requests }) => requests.match(/POST/g)?.length), [1, 1, 1]);
+});
+
+test('a call without a response goes to no second address', LIMIT, async (t) => {
+  const { url, hosts } = await openName(t, 2);
+  for (const host of hosts) host.serve = (socket) => socket.once('data', () => socket.destroy());
+  const own = openService(t, { apis: url, attemptMs: PATIENCE_MS, deadlineMs: PATIENCE_MS });
+
+  assert.equal((await own.call('nobody', 'ping')).outcome, 'unknown');
+  assert.equal(hosts.filter(({ requests }) => requests).length, 1);
+});
+
+for (const isOn of [true, false]) {
+  test(`requests, calls and streams pass an address that drops SYNs; autoSelectFamily ${isOn}`, LIMIT, async (t) => {
+    const { url, first } = await openName(t, 2);
+    await first.dropSyns(t);
+    setAutoSelection(t, isOn);
+
+    // Everybody begins at the first address.
+    const { random } = Math;
+    Math.random = () => 0;
+    t.after(() => (Math.random = random));
+
+    const [state, result, isReady] = await Promise.all([
+      openService(t, { apis: url, ...HASTY }).user('nobody'),
+      openService(t, { apis: url, ...HASTY }).call('nobody', 'ping'),
+      openRegistry(t, { apis: url }).registry.ready(),
+    ]);
+
+    assert.deepEqual([state.online, 'reason' in result && result.reason, isReady], [false, 'offline', true]);
   });
+}
+
+test('each address is verified by the name in the URL', LIMIT, async (t) => {
+  const { api, ...credentials } = await openSecureCluster(t);
+  const { url, hosts } = await openName(t, 2);
+  for (const host of hosts) host.api = api;
+  silenceAllButLast(hosts);
+  const wrong = { ...credentials, apis: url.replace('http:', 'https:') };
+  const right = { ...credentials, apis: wrong.apis.replace(NAME, 'localhost') };
+
+  assert.equal((await openService(t, { ...right, ...HASTY }).user('nobody')).online, false);
+  const { registry } = openRegistry(t, right);
+  assert.ok(await registry.ready());
+  await registry.close();
+
+  const misled = openRegistry(t, wrong).registry;
+  misled.start();
+  await eventually(() => assert.match(`${misled.status().error}`, /altname/i));
+
+  hosts.splice(hosts.findIndex(({ responses }) => !responses), 1);
+  const own = openService(t, { ...wrong, deadlineMs: 1000 });
+  await eventually(() => assert.rejects(own.user('nobody'), /altname/i));
+});
+
+test('a registry that closes between two streams ends its session', LIMIT, async (t) => {
+  const { url, first } = await openName(t, 1);
+  const { registry } = openRegistry(t, { apis: url });
+  await registry.ready();
+
+  const { serve } = first;
+  first.silence();
+  await eventually(() => assert.equal(registry.status().carrier, undefined));
+  first.serve = serve;
+  await registry.close();
+
+  await eventually(() => assert.ok(first.requests.includes(`DELETE /v1/sessions/${registry.session}`)));
 });
 
 test('a session stream gets past silent addresses, and finds a new one', LIMIT, async (t) => {
@@ -222,4 +352,22 @@ test('dropped services, watches and registries close their sockets', LIMIT, asyn
     assert.equal(first.sockets.size, 0);
   });
   await untilOutcome('delivered', () => service.pushToUser(user, { data: 2 }));
+});
+
+test('a closed or unused registry is collected, although its callback refers to it', LIMIT, async () => {
+  const drop = async (/** @type {boolean} */ isUsed) => {
+    /** @type {Registry} */
+    const registry = new Registry({ apis, onError: () => registry.status() });
+    if (isUsed) {
+      registry.start();
+      await registry.close();
+    }
+    return new WeakRef(registry);
+  };
+  const references = [await drop(true), await drop(false)];
+
+  await eventually(() => {
+    collectGarbage();
+    assert.ok(references.every((reference) => !reference.deref()));
+  });
 });

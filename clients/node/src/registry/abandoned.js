@@ -15,10 +15,18 @@ const finalizer = new FinalizationRegistry(closeWhenIdle);
 
 /**
  * @param {object} registry
- * @param {RegistryParts} parts none of which may refer to the registry
+ * @param {RegistryParts} parts if a callback in them refers to the registry, it is never dropped
  */
 export function closeWhenDropped(registry, parts) {
-  finalizer.register(registry, parts);
+  finalizer.register(registry, parts, registry);
+}
+
+/**
+ * Lets go of the parts of a closed registry.
+ * @param {object} registry
+ */
+export function forgetClosed(registry) {
+  finalizer.unregister(registry);
 }
 
 /** @param {RegistryParts} parts */

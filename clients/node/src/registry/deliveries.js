@@ -10,8 +10,8 @@ import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 /** `timeout_ms` of a push from a release that does not send it: 2 s, less the way back. */
 const TIMEOUT_MS = 1900;
 
-/** Number of writes that may wait for one socket beyond that time. */
-const OVERDUE_MAX = 1024;
+/** Writes that may wait beyond that time: for a socket that takes none, and for any socket. */
+const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
 
 /**
  * Push for a client or a process.
@@ -51,7 +51,8 @@ const OVERDUE_MAX = 1024;
 
 /**
  * @typedef {Receipt | Promise<Receipt>} Outcome
- * @typedef {{ serial: number, client: Pick<Client, 'push' | 'ask'>, writeStarts?: number[] }} Receiver
+ * @typedef {{ serial: number, client: Pick<Client, 'push' | 'ask'>, writeStarts?: number[],
+ *   writtenAt?: number }} Receiver
  */
 
 /** @type {Record<'written' | 'gone' | 'timeout', Receipt>} */
@@ -130,6 +131,7 @@ export class Deliveries {
       return receiptOf(await write);
     } finally {
       receiver.writeStarts.shift();
+      receiver.writtenAt = performance.now();
       this.queued--;
     }
   }
@@ -149,9 +151,12 @@ export class Deliveries {
  * Whether a socket has too many overdue writes. A burst of any size leaves a quick client open.
  * @param {Receiver} receiver
  */
-export function isSlow({ writeStarts }) {
-  const start = writeStarts?.at(OVERDUE_MAX - 1);
-  return start !== undefined && performance.now() - start > TIMEOUT_MS;
+export function isSlow({ writeStarts, writtenAt = -Infinity }) {
+  if (!writeStarts || writeStarts.length < OVERDUE_MAX.stuck) return false;
+
+  const overdueBefore = performance.now() - TIMEOUT_MS;
+  const max = writtenAt < overdueBefore ? OVERDUE_MAX.stuck : OVERDUE_MAX.any;
+  return (writeStarts[max - 1] ?? Infinity) < overdueBefore;
 }
 
 /** @param {unknown} isWritten */

@@ -62,6 +62,8 @@ export class Entry {
   anonymous;
   /** Start times of the unfinished writes, the oldest first. @type {number[] | undefined} */
   writeStarts;
+  /** End of the latest of such writes. @type {number | undefined} */
+  writtenAt;
 
   /**
    * Throws a `TypeError` for an invalid user or option.

@@ -9,7 +9,7 @@ import { checkPush } from '../pushes.js';
 import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
-import { closeWhenDropped } from './abandoned.js';
+import { closeWhenDropped, forgetClosed } from './abandoned.js';
 import { Dispatcher } from './dispatch.js';
 import { Health } from './health.js';
 import { HttpLink } from './http-link.js';
@@ -86,6 +86,8 @@ export class Registry {
   #session;
   #dispatcher;
   #link;
+  /** Parts to close if the application drops the registry after its start. */
+  #droppable;
   #serial = 0;
   #isStarted = false;
   /** @type {Promise<void> | undefined} */
@@ -131,7 +133,7 @@ export class Registry {
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
       this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
-      if (!isWantedWhenIdle(settings)) closeWhenDropped(this, { session, link: this.#link, log });
+      if (!isWantedWhenIdle(settings)) this.#droppable = { session, link: this.#link, log };
       return;
     }
 
@@ -168,6 +170,7 @@ export class Registry {
     this.#isStarted = true;
     this.#log.watchLoop();
     this.#link.start();
+    if (this.#droppable) closeWhenDropped(this, this.#droppable);
   }
 
   /**
@@ -368,6 +371,7 @@ export class Registry {
 
   /** Stops serving everybody, completes open pushes, and ends the session. */
   async close() {
+    forgetClosed(this);
     this.#session.close();
     this.#closing ??= this.#link.close();
     await this.#closing;

@@ -4,6 +4,7 @@
  */
 import { Addresses, roundOver } from '../addresses.js';
 import { backoff } from '../cluster.js';
+import { json } from '../encoding.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
 import { setLoopTimeout } from './loop-timeout.js';
@@ -51,6 +52,7 @@ const LOGGED_CLOSE_CODES = [1008, 1009, 4401];
 export class StreamLink {
   #session;
   #log;
+  #cluster;
   #identity;
   #reattachMs;
   #options;
@@ -86,6 +88,7 @@ export class StreamLink {
   constructor(session, log, { cluster, ca, dispatcher, identity, reattachMs }) {
     this.#session = session;
     this.#log = log;
+    this.#cluster = cluster;
     this.#identity = identity;
     this.#reattachMs = reattachMs;
     this.#options = { headers: cluster.headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
@@ -138,8 +141,30 @@ export class StreamLink {
     this.#current = undefined;
     this.#cancelTimer();
 
-    if (stream) await ask(stream, 'end', { fenced: true }, REQUEST_MS).catch(this.#log.error);
+    const endByRequest = () => this.#endByRequest();
+    const ending = stream ? ask(stream, 'end', { fenced: true }, REQUEST_MS).catch(endByRequest) : endByRequest();
+    await ending.catch(this.#log.error);
     for (const stream of this.#streams) stream.close();
+  }
+
+  /** Ends a session that has no working stream, whose users would stay online for a lease. */
+  async #endByRequest() {
+    const { id, mayLive } = this.#session;
+    if (!mayLive) return;
+
+    const limit = new AbortController();
+    const cancel = setLoopTimeout(REQUEST_MS, () => limit.abort());
+    const end = { method: 'DELETE', path: `/v1/sessions/${id}`, body: json({ fenced: true }), signal: limit.signal };
+
+    for (const endpoint of this.#cluster.inTurn()) {
+      const response = this.#cluster.send(endpoint, end, this.#cluster.attemptMs);
+      const isOver = await response.then(() => true, ({ status }) => status === 410);
+      if (isOver) return cancel();
+      this.#cluster.avoid(endpoint);
+    }
+
+    cancel();
+    throw new SwitchboardError('unavailable', `the end of the session ${id} is not confirmed, so it may last for a lease`);
   }
 
   get #needsCarrier() {
