@@ -5,7 +5,7 @@ import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
-import { createAdapter } from 'switchboard-service/socket.io';
+import { Emitter, createAdapter } from 'switchboard-service/socket.io';
 import { SETTINGS, adapterOf, connect, listen, openReadyServer, openRelay, openServer } from './socket-io-testbed.js';
 import { LIMIT, eventually, service } from './testbed.js';
 
@@ -181,6 +181,10 @@ test('the start tells of what can not work', LIMIT, async (t) => {
   const namespaceOfVersion3 = { name: '/', server: {} };
   assert.throws(() => createAdapter(SETTINGS)(namespaceOfVersion3), /needs Socket.IO 4.0.0 or later/);
 
-  const { log } = await openServer(t, {}, { connectionStateRecovery: {} });
+  const { log } = await openServer(t, { key: 'shop' }, { connectionStateRecovery: {} });
   assert.match(log.join(), /connectionStateRecovery has no effect/);
+  assert.match(log.splice(0).join(), /no prefix/);
+
+  await new Emitter({ apis: SETTINGS.apis, key: 'shop', onError: (error) => void log.push(`${error}`) }).close();
+  assert.match(log.join(), /no prefix/);
 });

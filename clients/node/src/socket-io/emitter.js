@@ -7,6 +7,7 @@ import { Log } from '../registry/log.js';
 import { checkNames } from '../spelling.js';
 import { encode, listOf } from './messages.js';
 import { Outbox } from './outbox.js';
+import { warnOfPrefix } from './prefix.js';
 import { Routes, fieldsOf } from './routes.js';
 
 /**
@@ -161,10 +162,12 @@ export class Emitter extends EmitterOperator {
     checkNames(settings, NAMES.emitter);
     const { apis, key, app, ca, targeted, onError } = settings;
     const cluster = new Cluster({ apis, key, app, ca });
+    const log = new Log(onError);
+    warnOfPrefix(key, log.error);
 
     const send = post.bind(undefined, cluster);
     const transport = { send, batchesMax: 100, bytesMax: 2 ** 20, overlaps: false, splits: false };
-    const outbox = new Outbox(transport, new Log(onError).error, false);
+    const outbox = new Outbox(transport, log.error, false);
     super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
   }
 }

@@ -5,6 +5,7 @@ import { SwitchboardAdapter } from './adapter.js';
 import { adoptBase } from './base.js';
 import { Hub } from './hub.js';
 import { watchServer } from './lifetime.js';
+import { warnOfPrefix } from './prefix.js';
 
 export { Emitter } from './emitter.js';
 export { SwitchboardAdapter };
@@ -59,6 +60,7 @@ export function createAdapter(settings) {
     if (!hubs.has(server)) watchServer(server, { onListen: () => revive(server), onClose: () => hubs.get(server)?.close() });
     hubs.set(server, hub);
 
+    warnOfPrefix(settings.key, hub.internals.log.error);
     if (server.opts?.connectionStateRecovery) {
       hub.internals.log.error(new Error('connectionStateRecovery has no effect: this adapter restores no session'));
     }
