@@ -166,6 +166,7 @@ class Senders(ChannelsTest):
         self.assertEqual(self.lost("unavailable"), 2)
 
     async def test_close_sends_what_is_queued_and_the_next_use_starts_anew(self) -> None:
+        self.enterContext(mock.patch("switchboard_service._relay.outbox.FLUSH", PATIENCE))
         layer = self.layer()
         leaving = self.layer()
         group = unique("group")

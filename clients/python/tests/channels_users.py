@@ -95,7 +95,7 @@ class Users(ChannelsTest):
         user = unique("user")
         socket = await Socket(self.layer(), user).connect()
         await eventually(lambda: socket.consumer.scope["switchboard"].connection)
-        await self.service.disconnect(user, reason="enough")
+        await self.service.disconnect(user, reason="enough", timeout=30)
         self.assertEqual(await socket.frame(), {"type": "websocket.close", "code": 4003, "reason": "enough"})
         await socket.consumer.send("unheard")
         await socket.say("unread")

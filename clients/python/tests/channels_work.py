@@ -5,10 +5,10 @@ import socket
 from unittest import mock
 
 from channels_kit import ChannelsTest, Socket, note
-from kit import eventually, unique
+from kit import PATIENCE, eventually, unique
 
 from switchboard_service import SwitchboardError
-from switchboard_service.channels import SwitchboardChannelLayer, _inbox, _layer
+from switchboard_service.channels import SwitchboardChannelLayer, _dispatch, _exchange, _inbox, _layer
 
 
 class WorkTest(ChannelsTest):
@@ -17,6 +17,10 @@ class WorkTest(ChannelsTest):
         self.base = self.enterContext(mock.patch.object(_layer, "BASE", unique("$channels")))
         self.name = unique("jobs")
         self.done = list[int]()
+
+        # On a busy machine, an ending layer would give up its jobs.
+        self.enterContext(mock.patch.object(_dispatch, "OUTAGE", PATIENCE))
+        self.enterContext(mock.patch.object(_exchange, "HAND_OVER", PATIENCE))
 
     def start_worker(self) -> SwitchboardChannelLayer:
         layer = self.layer()

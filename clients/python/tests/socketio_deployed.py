@@ -2,21 +2,35 @@
 
 import asyncio
 import os
+import re
 import signal
 import socket
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 from kit import APIS, PATIENCE, eventually, unique
 from socketio_kit import ManagerTest
 
 GUNICORN = ["-m", "gunicorn", "--preload", "--workers=2", "--timeout=0", "--log-level=error", "--no-control-socket"]
 
-PRELUDE = """
+PRELUDE = f"""
 import asyncio, os, socketio
 from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 apis, channel = os.environ["APIS"], os.environ["CHANNEL"]
+
+from switchboard_service import _relay, _session
+_session.OUTAGE = _relay.outbox.FLUSH = {PATIENCE}
 """
+
+
+def lifespan_recipe() -> str:
+    page = Path(os.environ["MANUAL"], "migrate/python-socketio.md").read_text()
+    return str(re.findall(r"```python\n(@contextlib.*?)```", page, re.DOTALL)[0])
+
+
+def folder_of_fastapi() -> str:
+    return str(next(Path(os.environ["EXAMPLE"]).glob(".venv/lib/*/site-packages")))
 
 
 class DeployedTest(ManagerTest):
@@ -89,7 +103,8 @@ class DeployedTest(ManagerTest):
     async def test_the_last_emits_of_a_process_leave_at_its_exit(self) -> None:
         browser = await self.browser(self.app().port)
         await self.script("""
-sio = socketio.Server(async_mode="threading", client_manager=SwitchboardManager(apis, channel=channel))
+manager = SwitchboardManager(apis, channel=channel, lease=60, reattach=60)
+sio = socketio.Server(async_mode="threading", client_manager=manager)
 sio.manager.ready()
 for number in range(2000):
     sio.emit("last", number)
@@ -119,10 +134,30 @@ uvicorn.run(socketio.ASGIApp(sio), fd=int(sys.argv[1]), log_level="error", ws_pi
         await leaving.send('42["end"]')
         await staying.gets("left")
 
+    async def test_the_lifespan_of_the_manual_opens_and_closes_the_session(self) -> None:
+        await self.script(f"""
+import contextlib, sys, uvicorn
+from uvicorn.lifespan.on import LifespanOn
+sys.path.append({folder_of_fastapi()!r})
+from fastapi import FastAPI
+
+manager = AsyncSwitchboardManager(apis, channel=channel, lease=60)
+sio = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
+{lifespan_recipe()}
+async def main():
+    events = LifespanOn(uvicorn.Config(app, log_level="error"))
+    await events.startup()
+    assert manager.status().session
+    await events.shutdown()
+    assert manager.status().state == "closed"
+
+asyncio.run(main())
+""")
+
     async def test_a_manager_outlasts_its_event_loops(self) -> None:
         browser = await self.browser(self.app().port)
         await self.script("""
-manager = AsyncSwitchboardManager(apis, channel=channel, on_error=lambda _: None)
+manager = AsyncSwitchboardManager(apis, channel=channel, deadline=60, on_error=lambda _: None)
 sio = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
 for number in range(3):
     assert len(asyncio.run(sio.manager.members(timeout=60))) == 1

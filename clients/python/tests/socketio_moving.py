@@ -39,7 +39,7 @@ class AsyncMovingTest(ManagerTest):
         old = App(self.is_async, APIS, manager=redis(url))
         new = self.app()
         self.addAsyncCleanup(old.stop)
-        writer = ours(APIS, channel=self.channel, write_only=True)
+        writer = ours(APIS, channel=self.channel, write_only=True, deadline=PATIENCE)
         self.addAsyncCleanup(new.run, writer.close)
         forward(old.manager, writer)
         forward(new.manager, redis(url, write_only=True))

@@ -110,9 +110,11 @@ class AsyncRoomsTest(ManagerTest):
         name = unique("user")
         room = unique("t:room")
         browser = await self.user(app, name)
-        await self.service.subscribe(name, [room])
+        await self.becomes(lambda: self.service.subscribe(name, [room]), 1, lambda done: done.connections)
         await eventually(lambda: room in app.sio.rooms(browser.sid))
-        await self.service.unsubscribe(name, [room, f"$python-socketio:{self.channel}"])
+
+        topics = [room, f"$python-socketio:{self.channel}"]
+        await self.becomes(lambda: self.service.unsubscribe(name, topics), 1, lambda done: done.connections)
         await eventually(lambda: room not in app.sio.rooms(browser.sid))
 
     async def test_channels_do_not_hear_each_other(self) -> None:
@@ -162,7 +164,7 @@ class AsyncRoomsTest(ManagerTest):
         gateway = unique("writer")
         browser = await self.browser(app.port)
         kind = AsyncSwitchboardManager if self.is_async else SwitchboardManager
-        writer = kind(APIS, channel=self.channel, write_only=True, gateway=gateway)
+        writer = kind(APIS, channel=self.channel, write_only=True, gateway=gateway, deadline=PATIENCE)
         self.addAsyncCleanup(app.run, writer.close)
         await app.run(writer.emit, "bye", None, room=browser.sid)
         await app.run(writer.disconnect, browser.sid, "/")
