@@ -20,6 +20,13 @@ with_cluster() {
     stop_cluster
 }
 
+# python_tests MODULE...: the last step of a row. These tests use the client of websockets, which
+# in 14.0 discards unread messages at a close. The library does not use that client.
+python_tests() {
+    [[ $(version websockets) != 14.0 ]] || pip install websockets==14.1
+    with_cluster clients/python/tests/with-cluster "$@"
+}
+
 test_react() {
     local description
     use_node
@@ -72,26 +79,26 @@ test_socket_io_between() {
 test_python() {
     use_python "$(version python)"
     conformance clients/python/tests/conformance awkward-payloads
-    with_cluster clients/python/tests/with-cluster with_tokens data_types networks dropping greenlets health
+    python_tests with_tokens data_types networks dropping greenlets health
 }
 
 test_python_socketio() {
     use_python "$(version python)"
-    with_cluster clients/python/tests/with-cluster socketio_{users,rooms,deployed}
     equals_redis python-socketio mixed
+    python_tests socketio_{users,rooms,deployed}
 }
 
 test_channels() {
     use_python "$(version python)"
-    with_cluster clients/python/tests/with-cluster channels_{layer,users,deployed}
     equals_redis channels uvicorn
+    python_tests channels_{layer,users,deployed}
 }
 
 # From Python 3.14 on, all greenlets of a thread share the current task of asyncio.
 test_gevent_between() {
     use_copies gevent
     use_python 3.14
-    with_cluster clients/python/tests/with-cluster greenlets socketio_deployed
+    python_tests greenlets socketio_deployed
 }
 
 # The gate runs the tests of the libraries for Go and Java with the oldest versions.
