@@ -90,10 +90,48 @@ test('a registration that is late leaves the place to a newer socket', LIMIT, as
   await cutOff.registry.close();
 });
 
+test('each push of a batch has the trace context of the headers', LIMIT, async (t) => {
+  const { registry } = await openServer(t);
+  const { registration, messages } = await connectClient(registry, 'url-traced');
+  const trace = { traceparent: `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`, tracestate: 'shop=7' };
+  const batch = [1, 2].map((data) => ({ id: `m-${data}`, connections: [registration.connection], data }));
+
+  await registry.deliver({ batch }, undefined, { ...trace, host: 'server' });
+
+  assert.deepEqual(messages.map((message) => message.trace), [trace, trace]);
+});
+
+test('a client that works through a burst stays open until it stops', LIMIT, async (t) => {
+  const { registry } = await openServer(t);
+  /** @type {((isWritten: boolean) => void)[]} */
+  const writes = [];
+  const close = t.mock.fn();
+  const push = () => new Promise((resolve) => writes.push(resolve));
+  const { registration } = await connectClient(registry, 'url-burst', [], { client: { push, close } });
+
+  let now = performance.now();
+  const clock = t.mock.method(performance, 'now', () => now);
+  const deliver = () => registry.deliver({ id: `m-${writes.length}`, connections: [registration.connection], data: 1 });
+  const [first] = Array.from({ length: 1100 }, deliver);
+
+  now += 2000;
+  writes[0]?.(true);
+  await first;
+  deliver();
+  assert.equal(close.mock.callCount(), 0);
+
+  now += 2000;
+  await deliver();
+  clock.mock.restore();
+  assert.deepEqual(close.mock.calls[0]?.arguments, [4130, 'slow_consumer']);
+});
+
 test('a payload or a reply that is too deep for JSON.stringify fails no other push of its batch', LIMIT, async (t) => {
   const { registry } = await openServer(t, { deliverBatches: true });
   const deep = JSON.parse(`${'['.repeat(30_000)}${']'.repeat(30_000)}`);
-  const echo = await connectClient(registry, 'url-echo', [], { client: { ask: async ({ data }) => data } });
+  // Some runtimes write any depth, but none writes a bigint.
+  const ask = async (/** @type {{ data?: unknown }} */ { data }) => (data === deep ? [deep, 1n] : data);
+  const echo = await connectClient(registry, 'url-echo', [], { client: { ask } });
   const { connection } = echo.registration;
 
   const batch = [deep, 1].map((data, index) => ({ id: `m-k-${index}`, connections: [connection], data, ack: 'client' }));

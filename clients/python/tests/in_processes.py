@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
+from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, confirmed, eventually, unique
 from websockets.asyncio.client import ClientConnection, connect
 
 from switchboard_service import Registration, Registry, Service
@@ -104,6 +104,7 @@ class Starts(unittest.TestCase):
         async def in_thread() -> None:
             registration = await hold(registry, ann)
             assert await registry.join(registration, room)
+            await confirmed(registry)
             await registry.push_to_topic(room, 1, **PATIENT)
             registry.leave(registration, room)
             await registry.push_to_topic(room, 2, **PATIENT)
@@ -112,7 +113,8 @@ class Starts(unittest.TestCase):
         with asyncio.Runner() as runner:
             runner.run(asyncio.wait_for(registry.ready(), PATIENCE))
             runner.run(asyncio.to_thread(asyncio.run, in_thread()))
-        self.assertEqual((ann.data, self.gateways(ann)), ([1], []))
+            runner.run(eventually(lambda: not self.gateways(ann)))
+        self.assertEqual(ann.data, [1])
 
 
 class Example(ClusterTest):
@@ -143,7 +145,7 @@ class Example(ClusterTest):
         for _ in range(4):
             user = unique("user")
             url = f"ws://127.0.0.1:{port}/ws?user={user}&room={room}"
-            clients[user] = await connect(url, proxy=None, open_timeout=4 * PATIENCE, ping_interval=None)
+            clients[user] = await connect(url, open_timeout=4 * PATIENCE, ping_interval=None)
             self.addCleanup(clients[user].transport.abort)
             workers.append((await receive(clients[user]))["data"]["worker"])
             os.kill(workers[-1], signal.SIGSTOP)
@@ -174,7 +176,7 @@ class Example(ClusterTest):
         banned = unique("banned")
         await self.ban(banned)
         for query, code in {f"user={banned}": 4004, "user=": 1008, f"user=ann&room={'r' * 200}": 1008}.items():
-            async with connect(f"ws://127.0.0.1:{port}/ws?{query}", proxy=None, open_timeout=PATIENCE) as refused:
+            async with connect(f"ws://127.0.0.1:{port}/ws?{query}", open_timeout=PATIENCE) as refused:
                 await asyncio.wait_for(refused.wait_closed(), PATIENCE)
                 self.assertEqual(refused.close_code, code)
 

@@ -5,17 +5,23 @@ import inspect
 import json
 import logging
 import os
+import ssl
+import subprocess
+import sys
 import time
 import unittest
 import uuid
 from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
+from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import httpx
 
 from switchboard_service import AsyncService, Message, Registration, Registry, SwitchboardError
+from switchboard_service._stream_link import StreamLink
 
 APIS = os.environ["SWITCHBOARD_APIS"].split(",")
 
@@ -49,6 +55,21 @@ async def eventually(condition: Callable[[], Any]) -> Any:
             return value
         assert time.monotonic() < began + PATIENCE, f"never true: {inspect.getsource(condition).strip()}"
         await pause_since(began)
+
+
+async def confirmed(registry: Registry) -> None:
+    """Waits until the directory has all changes of a registry."""
+    await eventually(lambda: not registry.status().pending_changes)
+
+
+async def run_script(name: str, *arguments: str) -> str:
+    """Runs a script of this folder in a new interpreter, and returns all its output."""
+    command = sys.executable, str(Path(__file__).with_name(name)), *arguments
+    ended = await asyncio.to_thread(
+        subprocess.run, command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=PATIENCE
+    )
+    assert ended.returncode == 0, ended.stdout
+    return str(ended.stdout)
 
 
 class Recorder:
@@ -90,9 +111,14 @@ class Relay:
         self._writers: list[asyncio.StreamWriter] = []
         self.resume()
 
-    async def open(self) -> None:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        self.url = f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+    async def open(self, tls: ssl.SSLContext | None = None) -> None:
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0, ssl=tls)
+        self.port: int = self._server.sockets[0].getsockname()[1]
+        self.url = f"http://127.0.0.1:{self.port}"
+
+    @property
+    def connections(self) -> int:
+        return len(self._writers) // 2
 
     def hold(self) -> None:
         self.upward.clear()
@@ -137,6 +163,16 @@ class _Lines(logging.Handler):
         self.lines.append(self.format(record))
 
 
+async def _run_patiently(link: StreamLink, run: Callable[[StreamLink], Awaitable[None]] = StreamLink.run) -> None:
+    """Runs a session stream on a machine where any process can stand still for seconds."""
+    link._identity.setdefault("reattach_ms", link._identity["lease_ms"])
+
+    # In an outage, `ready` and joins return unconfirmed. Tests cause one only by other addresses.
+    is_direct = all(endpoint.url in APIS for endpoint in link._transport.cluster.in_turn())
+    with patch.object(link._session, "expect_results", lambda: None) if is_direct else nullcontext():
+        await run(link)
+
+
 class ClusterTest(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
         loop = asyncio.get_running_loop()
@@ -144,6 +180,10 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         loop.slow_callback_duration = PATIENCE
         self.service = AsyncService(APIS, deadline=PATIENCE, attempt=PATIENCE)
         self.addAsyncCleanup(self.service.close)
+        # Session streams begin at the first of their gateways, where a test may have its relay.
+        self.enterContext(patch("secrets.randbelow", return_value=0))
+        self.enterContext(patch.object(StreamLink, "run", _run_patiently))
+
         self._log = _Lines()
         logger = logging.getLogger("switchboard_service")
         logger.addHandler(self._log)
@@ -169,9 +209,9 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(registry.close)
         return registry
 
-    async def relay(self) -> Relay:
+    async def relay(self, tls: ssl.SSLContext | None = None) -> Relay:
         relay = Relay(APIS[0])
-        await relay.open()
+        await relay.open(tls)
         self.addCleanup(relay.close)
         return relay
 
@@ -181,6 +221,11 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
             self.assertTrue(await registry.registered(registration))
             for topic in topics:
                 self.assertTrue(await registry.join(registration, topic))
+
+        # A slow `join` returns before its confirmation, and a task then calls `missed`.
+        await confirmed(registry)
+        await asyncio.sleep(0)
+        client.misses = 0
         return registration
 
     async def get(self, path: str) -> Any:

@@ -45,7 +45,7 @@ class Browser:
     @staticmethod
     async def open(port: int, auth: object = None, headers: dict[str, str] | None = None) -> "Browser":
         url = f"ws://127.0.0.1:{port}/socket.io/?EIO=4&transport=websocket"
-        options: Any = {"proxy": None, "ping_interval": None, "max_size": None, "compression": None, "close_timeout": 0}
+        options: Any = {"ping_interval": None, "max_size": None, "compression": None, "close_timeout": 0}
         browser = Browser(await connect(url, additional_headers=headers, open_timeout=PATIENCE, **options))
         await browser.send("40" + (json.dumps(auth) if auth else ""))
         await eventually(lambda: browser.sid or browser.refusal)
@@ -72,7 +72,7 @@ class Browser:
             async for packet in self._connection:
                 if isinstance(packet, bytes):
                     self.events[-1][-1] = packet
-                elif packet.startswith("4"):
+                elif packet.startswith("4") and packet[2:3] != "/":
                     self._take(packet[1], packet[2:].removeprefix("1-"))
 
     def _take(self, kind: str, text: str) -> None:
@@ -104,6 +104,7 @@ class App:
         """Calls of the handlers: the event, the sid, and further arguments."""
         defaults: dict[str, Any] = {
             "lease": 60,
+            "deadline": PATIENCE,
             "targeted": ["t:*"],
             "user": lambda socket: socket.session["user"],
             "on_error": self.errors.append,

@@ -1,6 +1,7 @@
 """Tests of the messages of python-socketio: targeted rooms, limits, and reports of losses."""
 
 import asyncio
+import importlib
 import socket
 import subprocess
 import sys
@@ -13,6 +14,7 @@ from kit import APIS, PATIENCE, effort, eventually, unique
 from socketio_kit import ManagerTest
 
 from switchboard_service._relay import outbox
+from switchboard_service._socketio import compatibility
 from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 
 
@@ -20,6 +22,10 @@ class SettingsTest(unittest.TestCase):
     def test_the_package_imports_no_framework(self) -> None:
         code = "import sys, switchboard_service; sys.exit('socketio' in sys.modules)"
         subprocess.run([sys.executable, "-c", code], check=True)
+
+    def test_an_old_framework_is_refused_in_words(self) -> None:
+        with mock.patch("importlib.metadata.version", return_value="5.11.4"):
+            self.assertRaisesRegex(ImportError, "python-socketio 5.12 or newer", importlib.reload, compatibility)
 
     def test_mistakes_are_found_at_once(self) -> None:
         mistakes: list[Any] = [{"targeted": "user:*"}, {"tageted": []}, {"channel": ""}]
@@ -104,9 +110,11 @@ class AsyncRoomsTest(ManagerTest):
         name = unique("user")
         room = unique("t:room")
         browser = await self.user(app, name)
-        await self.service.subscribe(name, [room])
+        await self.becomes(lambda: self.service.subscribe(name, [room]), 1, lambda done: done.connections)
         await eventually(lambda: room in app.sio.rooms(browser.sid))
-        await self.service.unsubscribe(name, [room, f"$python-socketio:{self.channel}"])
+
+        topics = [room, f"$python-socketio:{self.channel}"]
+        await self.becomes(lambda: self.service.unsubscribe(name, topics), 1, lambda done: done.connections)
         await eventually(lambda: room not in app.sio.rooms(browser.sid))
 
     async def test_channels_do_not_hear_each_other(self) -> None:
@@ -156,7 +164,7 @@ class AsyncRoomsTest(ManagerTest):
         gateway = unique("writer")
         browser = await self.browser(app.port)
         kind = AsyncSwitchboardManager if self.is_async else SwitchboardManager
-        writer = kind(APIS, channel=self.channel, write_only=True, gateway=gateway)
+        writer = kind(APIS, channel=self.channel, write_only=True, gateway=gateway, deadline=PATIENCE)
         self.addAsyncCleanup(app.run, writer.close)
         await app.run(writer.emit, "bye", None, room=browser.sid)
         await app.run(writer.disconnect, browser.sid, "/")

@@ -1,6 +1,7 @@
 /** Dispatch of what the cluster delivers to a process: pushes, calls, notices and releases. */
-import { Deliveries } from './deliveries.js';
+import { Deliveries, isSlow } from './deliveries.js';
 import { withKind } from './legacy.js';
+import { withTrace } from './trace.js';
 
 /**
  * @import { Message, Receipt, Receiver } from './deliveries.js'
@@ -43,6 +44,10 @@ export class Dispatcher {
     this.#process = { serial: 0, client: { push } };
   }
 
+  get queuedWrites() {
+    return this.#deliveries.queued;
+  }
+
   /**
    * Starts a delivery at once, and returns its result, or a promise if that takes a wait.
    * @param {any} body
@@ -77,12 +82,13 @@ export class Dispatcher {
    * Starts the deliveries of a request to the `deliverUrl`, and returns the body of its response.
    * @param {any} body
    * @param {AbortSignal} [signal]
+   * @param {import('./trace.js').Trace} [trace]
    * @returns {Promise<object>}
    */
-  async deliverRequest(body, signal) {
-    if (!body.batch) return this.deliver(withKind(body), signal);
+  async deliverRequest(body, signal, trace) {
+    if (!body.batch) return this.deliver(withTrace(withKind(body), trace), signal);
 
-    const results = body.batch.map((/** @type {unknown} */ one) => this.deliverRequest(one, signal));
+    const results = body.batch.map((/** @type {unknown} */ one) => this.deliverRequest(one, signal, trace));
     return { batch: await Promise.all(results) };
   }
 
@@ -172,6 +178,10 @@ export class Dispatcher {
    */
   #target(entry) {
     if (!entry) return { status: 'gone' };
+    if (isSlow(entry)) {
+      this.#session.evictSlow(entry);
+      return { status: 'slow' };
+    }
     if (this.#session.serves(entry)) return entry;
 
     this.#session.skip(entry);
@@ -197,9 +207,9 @@ export class Dispatcher {
  * @param {string} [topic]
  * @returns {Message}
  */
-function messageOf({ event, data, data_b64, from }, topic) {
+function messageOf({ event, data, data_b64, from, trace }, topic) {
   const message = topic === undefined ? { event, data, data_b64 } : { event, topic, data, data_b64 };
-  return from ? { ...message, from } : message;
+  return withTrace(from ? { ...message, from } : message, trace);
 }
 
 /**

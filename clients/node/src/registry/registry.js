@@ -9,7 +9,9 @@ import { checkPush } from '../pushes.js';
 import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
+import { closeWhenDropped, forgetClosed } from './abandoned.js';
 import { Dispatcher } from './dispatch.js';
+import { Health } from './health.js';
 import { HttpLink } from './http-link.js';
 import { Log } from './log.js';
 import { OpenCalls } from './open-calls.js';
@@ -17,6 +19,7 @@ import { Entry } from './registration.js';
 import { Session } from './session.js';
 import { StreamLink } from './stream-link.js';
 import { topicError } from './topics.js';
+import { traceOf } from './trace.js';
 
 /**
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from '../calls.js'
@@ -25,6 +28,7 @@ import { topicError } from './topics.js';
  * @import { Names } from '../spelling.js'
  * @import { UserId } from '../users.js'
  * @import { Client, Message } from './deliveries.js'
+ * @import { HealthEvents, RegistryStatus } from './health.js'
  * @import { Anonymous, RegisterOptions, Registration } from './registration.js'
  * @import { EncodedPush } from './stream-pushes.js'
  */
@@ -57,7 +61,7 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  */
 
 /**
- * @typedef {ProcessSettings & Pick<ClusterSettings, 'apis' | 'key' | 'app' | 'ca'>}
+ * @typedef {ProcessSettings & HealthEvents & Pick<ClusterSettings, 'apis' | 'key' | 'app' | 'ca'>}
  *   RegistrySettings
  * @typedef {CallOptions & { idempotencyKey?: string }} OwnPushOptions
  */
@@ -82,6 +86,8 @@ export class Registry {
   #session;
   #dispatcher;
   #link;
+  /** Parts to close if the application drops the registry after its start. */
+  #droppable;
   #serial = 0;
   #isStarted = false;
   /** @type {Promise<void> | undefined} */
@@ -113,7 +119,7 @@ export class Registry {
 
     const log = new Log(settings.onError, settings.onRecovery);
     const calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, log.error);
-    const session = new Session(calls, log, settings.onDrain);
+    const session = new Session(calls, log, new Health(log, settings), settings.onDrain);
     const dispatcher = new Dispatcher(session, calls, log, settings.onMessage);
     this.#log = log;
     this.#session = session;
@@ -127,6 +133,7 @@ export class Registry {
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
       this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
+      if (!isWantedWhenIdle(settings)) this.#droppable = { session, link: this.#link, log };
       return;
     }
 
@@ -149,12 +156,21 @@ export class Registry {
     return this.#session.id;
   }
 
+  /**
+   * Snapshot for health checks and metrics. It does not start the registry.
+   * @returns {RegistryStatus}
+   */
+  status() {
+    return { ...this.#session.status(), ...this.#link.status(), queuedWrites: this.#dispatcher.queuedWrites };
+  }
+
   /** Opens the session, if no registration or push has done so. */
   start() {
     if (this.#isStarted || this.#session.isClosed) return;
     this.#isStarted = true;
     this.#log.watchLoop();
     this.#link.start();
+    if (this.#droppable) closeWhenDropped(this, this.#droppable);
   }
 
   /**
@@ -346,14 +362,16 @@ export class Registry {
    * @param {any} body
    * @param {AbortSignal} [signal] aborts when the connection of the request closes, which is how
    *   the caller of a call gives up
+   * @param {Record<string, unknown>} [headers] of the request in lower case, for its trace context
    * @returns {Promise<object>}
    */
-  async deliver(body, signal) {
-    return this.#dispatcher.deliverRequest(body, signal);
+  async deliver(body, signal, headers) {
+    return this.#dispatcher.deliverRequest(body, signal, traceOf(headers ?? {}));
   }
 
   /** Stops serving everybody, completes open pushes, and ends the session. */
   async close() {
+    forgetClosed(this);
     this.#session.close();
     this.#closing ??= this.#link.close();
     await this.#closing;
@@ -385,6 +403,14 @@ export class Registry {
       return Promise.reject(error);
     }
   }
+}
+
+/**
+ * Whether a session has a use without sockets and pushes: by its name, or for a callback.
+ * @param {RegistrySettings} settings
+ */
+function isWantedWhenIdle({ gateway, onMessage, onDrain, onClusterLost, onClusterRegained }) {
+  return [gateway, onMessage, onDrain, onClusterLost, onClusterRegained].some(Boolean);
 }
 
 function defaultName() {

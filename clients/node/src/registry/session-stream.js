@@ -4,6 +4,7 @@ import { SwitchboardError, errorBody, errorOf } from '../errors.js';
 import { TAKEN } from './dispatch.js';
 import { withKind } from './legacy.js';
 import { setLoopTimeout } from './loop-timeout.js';
+import { traceOf } from './trace.js';
 
 /**
  * @import { IncomingMessage } from 'node:http'
@@ -92,6 +93,7 @@ export class SessionStream {
   #deferredTimer;
   #deferredSince = 0;
   #quietChecks = 0;
+  #messages = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog;
 
@@ -188,6 +190,7 @@ export class SessionStream {
    */
   #receive(data, isBinary) {
     if (this.isClosed) return;
+    this.#messages++;
 
     try {
       const message = isBinary ? decodeBinary(data) : JSON.parse(data.toString());
@@ -228,20 +231,25 @@ export class SessionStream {
 
   /** Counts checks instead of time, so that a blocked event loop does not blame the carrier. */
   #watchSilence() {
-    let bytesRead = this.#tcp?.bytesRead;
+    // Bytes show life during a large message, but not every runtime counts them.
+    const progress = () => this.#messages + (this.#tcp?.bytesRead ?? 0);
+    let before = progress();
+
     this.#watchdog = setInterval(() => {
-      this.#quietChecks = bytesRead === this.#tcp?.bytesRead ? this.#quietChecks + 1 : 0;
-      bytesRead = this.#tcp?.bytesRead;
+      this.#quietChecks = before === progress() ? this.#quietChecks + 1 : 0;
+      before = progress();
       if (this.#quietChecks === SILENT_CHECKS) this.#handlers.doubt(this);
     }, this.hello.heartbeat_ms / CHECKS_PER_HEARTBEAT);
   }
 
   /** @param {{ type: string, seq: number, body: any }} frame */
-  #serve({ type, seq, body: sent }) {
+  #serve(frame) {
+    const { type, seq, body: sent } = frame;
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
     const body = type === 'deliver' && !sent.kind ? withKind(sent) : sent;
+    if ('traceparent' in frame) body.trace = traceOf(frame);
     if (typeof body.data_b64 === 'string') {
       body.data = Buffer.from(body.data_b64, 'base64');
       body.data_b64 = undefined;

@@ -5,8 +5,9 @@ import { NAMES } from '../options.js';
 import { itemResult } from '../pushes.js';
 import { Log } from '../registry/log.js';
 import { checkNames } from '../spelling.js';
-import { encode } from './messages.js';
+import { encode, listOf } from './messages.js';
 import { Outbox } from './outbox.js';
+import { warnOfPrefix } from './prefix.js';
 import { Routes, fieldsOf } from './routes.js';
 
 /**
@@ -63,7 +64,7 @@ export class EmitterOperator {
 
   /** @param {Room | readonly Room[]} rooms */
   to(rooms) {
-    return this.#with({ rooms: [this.#selection.rooms ?? [], rooms].flat() });
+    return this.#with({ rooms: listOf([this.#selection.rooms ?? [], rooms].flat()) });
   }
 
   /** @param {Room | readonly Room[]} rooms */
@@ -119,6 +120,11 @@ export class EmitterOperator {
     this.#send({ kind: 'server', nsp: this.#selection.nsp, data: withoutCallback([event, ...values]) });
   }
 
+  /** Counters of the messages. An emitter has no session, and so no state. */
+  status() {
+    return this.#sender.outbox.status();
+  }
+
   /** Waits until the servers have all messages so far, or their loss is reported. */
   async flush() {
     await this.#sender.outbox.idle();
@@ -156,10 +162,12 @@ export class Emitter extends EmitterOperator {
     checkNames(settings, NAMES.emitter);
     const { apis, key, app, ca, targeted, onError } = settings;
     const cluster = new Cluster({ apis, key, app, ca });
+    const log = new Log(onError);
+    warnOfPrefix(key, log.error);
 
     const send = post.bind(undefined, cluster);
     const transport = { send, batchesMax: 100, bytesMax: 2 ** 20, overlaps: false, splits: false };
-    const outbox = new Outbox(transport, new Log(onError).error, false);
+    const outbox = new Outbox(transport, log.error, false);
     super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
   }
 }

@@ -24,6 +24,8 @@ const DETOUR_MS = JOIN_WITHIN_MS + 500;
 export class Routes {
   /** @type {readonly string[]} */
   patterns;
+  /** Topics with a join in flight, and the number of such joins. @type {Map<string, number>} */
+  joining = new Map();
   #targeted;
   /** Patterns that all servers have. Only those have a topic at every server with members. */
   #agreed;
@@ -55,7 +57,7 @@ export class Routes {
    * @param {Room} room
    */
   topicOf(nsp, room) {
-    return matchesAny(this.#targeted, String(room)) ? roomTopic(nsp, String(room)) : undefined;
+    return matchesAny(this.#targeted, textOf(room)) ? roomTopic(nsp, textOf(room)) : undefined;
   }
 
   /**
@@ -65,9 +67,12 @@ export class Routes {
    * @returns {string[]}
    */
   to(nsp, rooms) {
-    if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, String(room)))) return [namespaceTopic(nsp)];
+    if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, textOf(room)))) return [namespaceTopic(nsp)];
 
-    let topics = rooms.map((room) => roomTopic(nsp, String(room)));
+    let topics = rooms.map((room) => roomTopic(nsp, textOf(room)));
+    // Another server may be joining the same room, and then its topic has neither server yet.
+    if (this.joining.size > 0 && topics.some((topic) => this.joining.has(topic))) topics.push(namespaceTopic(nsp));
+
     if (this.#detours.size > 0) {
       this.#expire();
       topics = [...new Set(topics.flatMap((topic) => [topic, ...(this.#detours.get(topic)?.via ?? [])]))];
@@ -156,6 +161,18 @@ export function roomOf(nsp, topic) {
 function roomTopic(nsp, room) {
   if (nsp !== '/') return valid(`${nsp}#${room}`);
   return room.startsWith('$') ? hashed(room) : valid(room);
+}
+
+/**
+ * Socket.IO takes any value as a room, also a client's object that has no text.
+ * @param {unknown} room
+ */
+export function textOf(room) {
+  try {
+    return String(room);
+  } catch {
+    return '';
+  }
 }
 
 /** @param {string} name */

@@ -7,65 +7,44 @@ lock, because a fork copies a lock in the state that another thread has left it 
 import asyncio
 import contextlib
 import importlib
-import os
 import ssl
 import sys
 import threading
 from collections.abc import AsyncGenerator, Iterable
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Generic, NamedTuple, Self, TypeVar
 
 import httpx
 
 from ._call_connections import AsyncCallConnections, CallConnections
+from ._connections import async_connections, blocking_connections
 from ._gathering import Gatherer
+from ._processes import Process, abandon, this_process
 
 IDLE_LOOPS_MAX = 16
 """Event loops that keep their connections while they neither run nor have been closed."""
 
-LATE_IMPORTS = ("encodings.idna", "httpcore")
+LATE_IMPORTS = ("encodings.idna",)
 LATE_ASYNC_IMPORTS = ("anyio._backends._asyncio", "anyio.streams.tls", "concurrent.futures.thread")
 """Modules that the first request would import."""
 
+Authorities = str | ssl.SSLContext | None
+"""Certificate authorities in PEM, a whole context, or `None` for those of the system."""
+
 T = TypeVar("T")
-
-_forks = 0
-
-_inherited: list[object] = []
-
-
-def _count_fork() -> None:
-    global _forks
-    _forks += 1
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_count_fork)
-
-Process = tuple[int, int]
-
-
-def this_process() -> Process:
-    """Identity of this process. IDs are reused, and a server in C can fork without the hooks."""
-    return os.getpid(), _forks
-
-
-def abandon(inherited: object) -> None:
-    """Keeps connections of the parent process from being closed. That would wait for locks of its
-    threads, or remove its sockets from the selector, which both processes share."""
-    _inherited.append(inherited)
 
 
 class _PerProcess(Generic[T]):
     """Value that each process makes for itself. A pickled copy has only the settings."""
 
-    def __init__(self, ca: str | None) -> None:
+    def __init__(self, ca: Authorities, has_tls: bool = True) -> None:
         self._ca = ca
+        self._has_tls = has_tls
         self._values: dict[Process, T] = {}
         # This finds an invalid `ca` at once.
         self._own()
 
-    def __reduce__(self) -> tuple[type[Self], tuple[str | None]]:
-        return type(self), (self._ca,)
+    def __reduce__(self) -> tuple[type[Self], tuple[Authorities, bool]]:
+        return type(self), (self._ca, self._has_tls)
 
     def __del__(self) -> None:
         self._abandon_inherited()
@@ -77,8 +56,16 @@ class _PerProcess(Generic[T]):
         process = this_process()
         if process not in self._values:
             self._abandon_inherited()
-            self._values.setdefault(process, self._make(ssl.create_default_context(cadata=self._ca)))
+            self._values.setdefault(process, self._make(self._context()))
         return self._values[process]
+
+    def _context(self) -> ssl.SSLContext:
+        if isinstance(self._ca, ssl.SSLContext):
+            return self._ca
+        if self._ca is None and not self._has_tls:
+            # Loading the authorities of the system takes tens of milliseconds.
+            return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        return ssl.create_default_context(cadata=self._ca)
 
     def _abandon_inherited(self) -> None:
         for process in self._values.copy().keys() - {this_process()}:
@@ -90,6 +77,10 @@ class Pool(NamedTuple):
     gatherer: Gatherer[threading.Event]
     calls: httpx.Client
 
+    def close(self) -> None:
+        self.client.close()
+        self.calls.close()
+
 
 class AsyncPool(NamedTuple):
     client: httpx.AsyncClient
@@ -100,10 +91,17 @@ class AsyncPool(NamedTuple):
 class Pools(_PerProcess[Pool]):
     """Blocking connections, which the threads of a process share."""
 
+    def __del__(self) -> None:
+        super().__del__()
+        # A later finalizer in the same reference cycle may use the service, and gets a new pool.
+        if pool := self._values.pop(this_process(), None):
+            pool.close()
+
     def _make(self, tls: ssl.SSLContext) -> Pool:
         _import_now(LATE_IMPORTS)
-        calls = httpx.Client(transport=CallConnections(lambda: httpx.HTTPTransport(**_settings(tls))), trust_env=False)
-        return Pool(httpx.Client(**_settings(tls)), Gatherer(threading.Event), calls)
+        calls = httpx.Client(transport=CallConnections(lambda: blocking_connections(tls)), trust_env=False)
+        client = httpx.Client(transport=blocking_connections(tls), trust_env=False)
+        return Pool(client, Gatherer(threading.Event), calls)
 
     def current(self) -> Pool:
         return self._own()
@@ -142,8 +140,8 @@ class AsyncPools(_PerProcess[_ProcessPools]):
 
         _forget_ended(pools)
 
-        connections = httpx.AsyncHTTPTransport(**_settings(tls))
-        call_connections = AsyncCallConnections(lambda: httpx.AsyncHTTPTransport(**_settings(tls)))
+        connections = async_connections(tls)
+        call_connections = AsyncCallConnections(lambda: async_connections(tls))
         client = httpx.AsyncClient(transport=connections, trust_env=False)
         calls = httpx.AsyncClient(transport=call_connections, trust_env=False)
         pool = AsyncPool(client, Gatherer(asyncio.Event), calls)
@@ -179,9 +177,3 @@ def _import_now(names: Iterable[str]) -> None:
     for name in names:
         with contextlib.suppress(ImportError):
             importlib.import_module(name)
-
-
-def _settings(tls: ssl.SSLContext) -> dict[str, Any]:
-    # With a limit of connections, requests to a frozen process would hold up all others.
-    limits = httpx.Limits(max_connections=None, max_keepalive_connections=20)
-    return {"verify": tls, "limits": limits, "trust_env": False}

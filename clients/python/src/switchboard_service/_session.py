@@ -18,6 +18,7 @@ from ._errors import SwitchboardError, error_of
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
 from ._reporting import ErrorReporter, log
+from ._status import ClusterHandlers, Health, Status
 from ._takeovers import SocketsByUser, is_late, is_takeover
 from ._topics import Room, Topics
 from ._waiting import GRACE, pause, running_loop
@@ -55,7 +56,9 @@ class _Takeover(NamedTuple):
 class Session:
     """State in the event loop of a registry. Other threads may `register` and `unregister`."""
 
-    def __init__(self, draining: asyncio.Event, calls_max: int, encoder: Encoder | None) -> None:
+    def __init__(
+        self, draining: asyncio.Event, calls_max: int, encoder: Encoder | None, handlers: ClusterHandlers
+    ) -> None:
         self.loop = asyncio.get_running_loop()
         self.id: str | None = None
         self.revision = 0
@@ -66,7 +69,12 @@ class Session:
         self.calls = OpenCalls(calls_max, encoder)
         self.background = Background()
         self.reporter = ErrorReporter()
+        self.health = Health(handlers, self.background)
+        self.queued_writes = 0
+        self.dropped_writes = 0
 
+        self._is_dropped = False
+        """Whether the application has dropped the registry."""
         self._draining = draining
         self._serve_until = 0.0
         self._renew_every = RETRY
@@ -85,7 +93,7 @@ class Session:
         """Operations that are repeated until they have results."""
         self._takeovers: list[_Takeover] = []
         """Takeovers among them, with their sockets."""
-        self._answered = float("-inf")
+        self.answered = float("-inf")
         """Time of the latest response."""
         self._seq = 0
 
@@ -93,6 +101,23 @@ class Session:
         """Sockets that get `missed` as soon as pushes find them."""
         self._changed = asyncio.Event()
         self._progress = asyncio.Event()
+
+    def status(self) -> Status:
+        """Snapshot without the numbers of the link, from any thread."""
+        state = "closed" if self.loop.is_closed() else self.health.state
+        if state == "closed":
+            return Status(state, dropped_writes=self.dropped_writes)
+
+        return Status(
+            state,
+            healthy=state == "connected" and time.monotonic() < self._serve_until,
+            session=self.id,
+            error=None if state == "connected" else self.health.error,
+            registrations=sum(not one._is_guest for one in self.sockets.copy().values()),
+            pending_changes=len(self._unsent) + len(self.topics.unsent) + len(self._batch),
+            queued_writes=self.queued_writes,
+            dropped_writes=self.dropped_writes,
+        )
 
     # Sockets and topics
 
@@ -152,6 +177,7 @@ class Session:
     def close(self) -> None:
         """Stops serving everybody."""
         self.is_closing = True
+        self.health.close()
         with self._lock:
             self.sockets.clear()
 
@@ -159,6 +185,11 @@ class Session:
         self._end_outage()
         self._resume_waiters()
         self.sync_soon()
+
+    def close_when_unused(self) -> None:
+        self._is_dropped = True
+        if not self.sockets:
+            self.close()
 
     def is_open(self, registration: Registration) -> bool:
         return self.sockets.get(registration.serial) is registration
@@ -260,7 +291,7 @@ class Session:
     def renew(self, answer: Json, sent: float, request: Json | None = None) -> None:
         """Acts on the response to a `sync`, or without a `request` to an `attach`. The lease counts
         from `sent`. Raises the error of a batch that has no results."""
-        self._answered = time.monotonic()
+        self.answered = time.monotonic()
         self._serve_until = sent + answer["serve_ms"] / 1000
         self._renew_every = answer["renew_every_ms"] / 1000
         self.revision = answer["revision"]
@@ -279,6 +310,8 @@ class Session:
             self._draining.set()
         else:
             self._draining.clear()
+
+        self.health.renew(self._serve_until)
         self._resume_waiters()
 
         if "error" in answer:
@@ -315,7 +348,7 @@ class Session:
             for serial in list(itertools.islice(self._unsent, most)):
                 registration = self.sockets.get(serial)
                 if registration and is_takeover(registration):
-                    if registration._arrived > self._answered:
+                    if registration._arrived > self.answered:
                         break
                     self._takeovers.append(_Takeover(self._unsent[serial], registration))
                     if is_late(registration):
@@ -414,6 +447,8 @@ class Session:
         self._resume_waiters()
         if not registration._is_guest or self.topics.unsent:
             self.sync_soon()
+        if self._is_dropped:
+            self.close_when_unused()
 
     def _suspect_outage(self) -> None:
         # After a block of the loop, the results may be waiting in the socket.

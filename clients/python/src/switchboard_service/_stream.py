@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from websockets.frames import CloseCode
 
 from . import _frames
+from ._addresses import Attempt
 from ._encoding import Json
 from ._errors import SwitchboardError, error_of
 from ._failover import Endpoint
@@ -39,9 +40,12 @@ class Listener(NamedTuple):
 
 
 class Stream:
-    def __init__(self, endpoint: Endpoint, listener: Listener) -> None:
+    def __init__(self, endpoint: Endpoint, attempt: Attempt, listener: Listener) -> None:
         self.endpoint = endpoint
+        self.attempt = attempt
         self.limits = Limits(0, 0, 0, 0)
+        self.carrier: str | None = None
+        """Name of the gateway."""
         self.version = 1
         """Version of the protocol that the carrier speaks."""
         self.end: SwitchboardError | None = None
@@ -69,7 +73,7 @@ class Stream:
 
     async def open(self, tls: ssl.SSLContext, seconds: float) -> None:
         """Waits for the `hello`. Raises the reason why there is none."""
-        connecting = asyncio.create_task(self._socket.connect(tls))
+        connecting = asyncio.create_task(self._socket.connect(tls, self.attempt))
         try:
             if not await in_time(self._opened, seconds):
                 self.close(f"no WebSocket within {seconds:g} s")
@@ -113,6 +117,7 @@ class Stream:
         match frame.get("type"):
             case "hello" if not self._opened.done():
                 self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
+                self.carrier = frame.get("gateway")
                 self.version = int(frame.get("version", 1))
                 self._opened.set_result(None)
                 self._watch_silence()

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from .._pools import this_process
+from .._processes import this_process
 from .._reporting import log
 from .modes import Mode, settled
 
@@ -65,5 +65,7 @@ class Inbox:
             self._removed += size
             try:
                 await settled(job())
+            except ReferenceError:
+                log.debug("Switchboard: a message has arrived for a dropped manager", exc_info=True)
             except Exception:
                 log.exception("Switchboard: a handler has failed")

@@ -8,7 +8,7 @@ from socketio.async_pubsub_manager import AsyncPubSubManager
 from socketio.pubsub_manager import PubSubManager
 
 from .._encoding import Json
-from .._pools import abandon
+from .._processes import abandon
 from .._relay import LoopThread
 from .hooks import MEMBERS_TIMEOUT, Hooks, Options
 from .members import Member
@@ -19,14 +19,20 @@ from .server_state import ServerState
 class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
     """Replacement of `socketio.AsyncRedisManager`. Its session runs in the loop of the server."""
 
+    _state: ServerState | None = None
+
     def __init__(self, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
         """`apis` are URLs of some gateways. Nothing is opened before the first use."""
         super().__init__(AsyncMode(), apis, **options)
-        self._state: ServerState | None = None
+
+    def __del__(self) -> None:
+        if state := self._current():
+            state.relay.loop.call_soon_threadsafe(lambda: state.mode.spawn(state.close()))
 
     async def ready(self) -> None:
-        """Opens the session before the first client does. In an outage it returns after 3 s."""
-        await self._ready()
+        """Opens the session before the first client does. Raises `SwitchboardError` if the cluster
+        refuses the key. In an outage it returns after 3 s."""
+        await self._ready_with_key()
 
     async def members(
         self,
@@ -40,6 +46,7 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
 
     async def close(self) -> None:
         """Sends the waiting messages, and ends the session."""
+        self._was_closed = True
         if state := self._current():
             self._state = None
             await state.in_relay(state.close())
@@ -81,8 +88,9 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
         self._state_thread = LoopThread(self._make_state)
 
     def ready(self) -> None:
-        """Opens the session before the first client does. In an outage it returns after 3 s."""
-        run(self._ready())
+        """Opens the session before the first client does. Raises `SwitchboardError` if the cluster
+        refuses the key. In an outage it returns after 3 s."""
+        run(self._ready_with_key())
 
     def members(self, room: Any = None, namespace: str | None = None, timeout: float = MEMBERS_TIMEOUT) -> list[Member]:
         """Sockets on all servers: of a room, a list of rooms, or the namespace. Raises the
@@ -91,6 +99,7 @@ class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
 
     def close(self) -> None:
         """Sends the waiting messages, and ends the session. This also happens at exit."""
+        self._was_closed = True
         self._state_thread.close()
         self._publisher.sender.close()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import weakref
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -11,14 +12,16 @@ from typing import Any, TypeVar
 from .._relay import Relay, RelaySettings
 from .._relay.losses import INTERVAL
 from .._relay.outbox import promise
+from .._relay.web_server import WebServer
 from .._reporting import log
 from . import messages
 from .agreement import Agreement
+from .compatibility import LISTS_ARGUMENTS, emit_from_wire
 from .fanout import Fanout
 from .inbox import Inbox
 from .members import Members
 from .modes import Mode, Work, settled
-from .packet_gate import PacketGate
+from .packet_gate import PacketGate, awaited_joins
 from .peers import Peer
 from .questions import Questions
 from .routes import Routes
@@ -43,23 +46,23 @@ class Setup:
 class ServerState:
     """Created in the loop of its relay."""
 
-    def __init__(self, setup: Setup, manager: Any, send_packet: Callable[[str, Any], object]) -> None:
-        self.manager = manager
-        self.server = manager.server
+    def __init__(self, setup: Setup, manager: Any) -> None:
+        # The loop holds this state, and must not keep a dropped manager alive.
+        self.manager = weakref.proxy(manager)
+        self.server = weakref.proxy(manager.server)
         self.mode = setup.mode
         self.routes = setup.routes
-        self.send_packet = send_packet
-        """Method of Engine.IO, without the wait of a `PacketGate`."""
         self.peers: dict[str, Peer] = {}
         self.gates: dict[str, PacketGate] = {}
         self.has_exclusives = False
+        self.web_server = WebServer()
 
         self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
         self._questions = Questions(self.relay)
         self.members = Members(self._questions, self._sockets_in)
         self.agreement = Agreement(self.relay, self._questions, setup.routes)
         self.inbox = Inbox(setup.mode)
-        self._fanout = Fanout(manager) if self.server.is_asyncio_based() else None
+        self._fanout = Fanout(self.manager, self.server) if self.server.is_asyncio_based() else None
 
         self._on_missed = setup.on_missed
         self._lock = threading.RLock()
@@ -69,6 +72,7 @@ class ServerState:
         """Sockets that may have missed messages, for the next line of the log."""
 
     async def close(self) -> None:
+        await self.members.finish()
         await self.relay.close()
         self.agreement.close()
         self.inbox.close()
@@ -87,9 +91,10 @@ class ServerState:
             self.peers[socket.sid] = peer
             gate.peers[socket.namespace] = peer
 
-        peer.follow(None, self.routes.of_namespace(socket.namespace), enters=True)
-        if topic := self.routes.of_room(socket.namespace, socket.sid):
-            peer.follow(socket.sid, topic, enters=True)
+        with awaited_joins():
+            peer.follow(None, self.routes.of_namespace(socket.namespace), enters=True)
+            if topic := self.routes.of_room(socket.namespace, socket.sid):
+                peer.follow(socket.sid, topic, enters=True)
         return peer
 
     def find(self, sid: object, namespace: str) -> Peer | None:
@@ -102,6 +107,10 @@ class ServerState:
             if self.peers.pop(peer.socket.sid, None):
                 del peer.gate.peers[peer.socket.namespace]
         self.forget_gate(peer.gate)
+
+    def send_packet(self, eio_sid: str, packet: Any) -> object:
+        """Method of Engine.IO, without the wait of a `PacketGate`."""
+        return self.manager._send_packet(eio_sid, packet)
 
     def forget_gate(self, gate: PacketGate) -> None:
         with self._lock:
@@ -145,6 +154,8 @@ class ServerState:
             self._questions.take(data)
         elif kind == messages.PLAIN and self.has_room():
             self.inbox.put(partial(self._handle, data), len(data))
+        elif kind == messages.SHARED and (peer := self.peers.get(data[1:].decode())):
+            peer.shares_room = True
         elif kind in (messages.ROOMS, messages.JOIN) and self.has_room():
             change: Future[None] = promise()
             self.members.latest_change = change
@@ -154,6 +165,9 @@ class ServerState:
         return None
 
     def _sockets_in(self, namespace: str, room: Any) -> list[Socket]:
+        if not self.peers:
+            return []
+
         peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
         return [peer.socket for peer in peers if peer and not peer.is_released]
 
@@ -166,6 +180,8 @@ class ServerState:
                 return None
             if self._fanout and self._fanout.takes(message):
                 return self._fanout.emit(message)
+            if not LISTS_ARGUMENTS:
+                message = emit_from_wire(message)
         return self._dispatch(message)
 
     def _may_have_members(self, namespace: str, room: object) -> bool:
@@ -181,7 +197,8 @@ class ServerState:
     async def _change_rooms(self, data: bytes, joins: list[Future[None]], change: Future[None]) -> None:
         try:
             message = messages.decode(data, self.manager.json)
-            await settled(self._dispatch(message))
+            with awaited_joins():
+                await settled(self._dispatch(message))
             if peer := self.find(message.get("sid"), message["namespace"]):
                 joins += peer.gate.joins.copy()
         finally:
