@@ -83,7 +83,8 @@ impl Library {
 
     /// Runs the tests of the library with a cluster of two gateways.
     async fn pass_its_tests(&self, arguments: &[&str]) {
-        if self.installed().await.is_none() {
+        // The suite has the test of the examples.
+        if self.suite().await.is_none() {
             return;
         }
         for example in self.examples {
@@ -245,6 +246,31 @@ macro_rules! black_box_tests {
     };
 }
 
+/// Tests that the `LIBRARY` of a module brings, if its script takes `--part`.
+macro_rules! own_tests_in_four_parts {
+    () => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_its_own_tests_and_runs_its_examples_1_of_4() {
+            LIBRARY.pass_its_tests(&["--part", "1/4"]).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_its_own_tests_and_runs_its_examples_2_of_4() {
+            LIBRARY.pass_its_tests(&["--part", "2/4"]).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_its_own_tests_and_runs_its_examples_3_of_4() {
+            LIBRARY.pass_its_tests(&["--part", "3/4"]).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_its_own_tests_and_runs_its_examples_4_of_4() {
+            LIBRARY.pass_its_tests(&["--part", "4/4"]).await;
+        }
+    };
+}
+
 /// Module with the tests of an adapter on `LIBRARY`. The gate has one variant of its settings.
 macro_rules! adapter_tests {
     ($module:ident, $framework:literal, $variant:literal) => {
@@ -274,6 +300,7 @@ mod node {
         packages: Some(Packages::of("clients/node")),
         tests: "clients/node/test/with-cluster",
         examples: &[
+            Packages::of("examples/node"),
             Packages::of("examples/own-servers/node"),
             Packages::of("examples/own-servers/ocpp"),
         ],
@@ -281,11 +308,7 @@ mod node {
 
     black_box_tests!();
     adapter_tests!(socket_io, "socket.io", "mixed");
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples() {
-        LIBRARY.pass_its_tests(&[]).await;
-    }
+    own_tests_in_four_parts!();
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_released_registry_for_node_works_and_outlasts_a_cluster_without_data() {
@@ -302,32 +325,16 @@ mod python {
         server: "clients/python/tests/conformance",
         packages: Some(Packages::of("clients/python")),
         tests: "clients/python/tests/with-cluster",
-        examples: &[Packages::of("examples/own-servers/fastapi")],
+        examples: &[
+            Packages::of("examples/python"),
+            Packages::of("examples/own-servers/fastapi"),
+        ],
     };
 
     black_box_tests!();
     adapter_tests!(python_socketio, "python-socketio", "mixed");
     adapter_tests!(channels, "channels", "uvicorn");
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_1_of_4() {
-        LIBRARY.pass_its_tests(&["--part", "1/4"]).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_2_of_4() {
-        LIBRARY.pass_its_tests(&["--part", "2/4"]).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_3_of_4() {
-        LIBRARY.pass_its_tests(&["--part", "3/4"]).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_4_of_4() {
-        LIBRARY.pass_its_tests(&["--part", "4/4"]).await;
-    }
+    own_tests_in_four_parts!();
 }
 
 mod go {
