@@ -195,6 +195,7 @@ class AsyncRoomsTest(ManagerTest):
         wire.hold()
         await sender.emit("news")
         await eventually(lambda: sender.errors)
+        wire.cut()
         wire.resume()
         await eventually(lambda: browser.sid in receiver.missed)
         self.assertEqual((sender.errors[0].code, sender.errors[0].body), ("unanswered", {"messages": 1}))
