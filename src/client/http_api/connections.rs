@@ -167,6 +167,6 @@ impl tower_service::Service<Name> for Resolver {
 }
 
 // Other systems have only one loopback address.
-#[cfg(test)]
 #[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests;
