@@ -35,6 +35,8 @@ use crate::snapshot::SnapshotFile;
 
 /// Appends on the way to one member at once. openraft on the accepting side takes as many.
 const PIPELINE_MAX: usize = 64;
+/// Id that no member has.
+const NOBODY: NodeId = 0;
 /// Pauses of openraft before it repeats an append or a snapshot that failed. They do not limit
 /// attempts to connect, which `pacing` does.
 const BACKOFF: [Duration; 4] = [
@@ -167,6 +169,15 @@ impl Peer {
         }
     }
 
+    /// Makes a leader step down for a later vote that names the leader itself. Members before 0.3.0
+    /// invent one when a transfer is slow, and openraft would take it and go on leading. A vote for
+    /// nobody in that term elects no member, so it is safe.
+    fn disown(&self, vote: &mut Vote) {
+        if !vote.committed && vote.leader_id.node_id == self.local.id {
+            vote.leader_id.node_id = NOBODY;
+        }
+    }
+
     fn stopped(&self) -> RPCError<TypeConfig> {
         RPCError::Unreachable(Unreachable::from_string(format!(
             "node {} is stopping",
@@ -256,11 +267,13 @@ impl NetSnapshot<TypeConfig> for Peer {
             Ok::<_, StreamingError<TypeConfig>>((answer, link))
         };
 
-        let (answer, link) = tokio::select! {
+        let (mut answer, link) = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             sent = send => sent?,
         };
         *self.idle_link() = Some(link);
+
+        self.disown(&mut answer.vote);
         Ok(answer)
     }
 }
@@ -377,7 +390,7 @@ where
             return Poll::Ready(None);
         }
 
-        let answer = match self.poll_io(cx) {
+        let mut answer = match self.poll_io(cx) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(None)) => return Poll::Ready(None),
             Poll::Ready(Ok(Some(answer))) => answer,
@@ -388,6 +401,9 @@ where
         };
 
         self.peer.check_for_reversion(&answer);
+        if let Err(StreamAppendError::HigherVote(vote)) = &mut answer {
+            self.peer.disown(vote);
+        }
         if answer.is_err() {
             // After a conflict or a higher vote, the other side reads no further on this stream.
             self.link = None;

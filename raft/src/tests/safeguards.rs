@@ -347,3 +347,24 @@ async fn a_leader_that_has_voted_for_its_successor_invents_no_later_vote() {
     sleep(Duration::from_millis(50)).await;
     assert_ne!(own_vote(), Vote::new(vote.leader_id.term + 2, follower));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_outlasts_a_later_vote_that_a_follower_has_invented_for_it() {
+    let scene = Scene::start().await;
+    let term = scene.vote.leader_id.term + 1;
+    let invented = VoteRequest {
+        vote: Vote::new(term, scene.leader),
+        last_log_id: Some(scene.last),
+        leadership_transfer: true,
+    };
+    let (follower, _) = scene.world.nodes[&scene.follower].parts();
+    assert!(follower.vote(invented).await.unwrap().vote_granted);
+
+    sleep(30 * SECOND).await;
+    let (leader, _) = scene.world.leader().await;
+    let proposal = scene.world.nodes[&leader].propose(Bytes::from_static(b"y"));
+    let index = proposal.await.unwrap().index;
+    for node in scene.world.nodes.values() {
+        node.wait_applied(index, SECOND).await.unwrap();
+    }
+}
