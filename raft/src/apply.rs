@@ -283,8 +283,7 @@ impl Applier {
         })
     }
 
-    /// Error that ends the replica before its state skips entries or goes back. openraft
-    /// 0.10.0-alpha.37 can apply entries ahead of a snapshot that waits for a flush.
+    /// Error that ends the replica before its state skips entries or goes back.
     fn out_of_order(&self, what: &str, id: Option<LogId>) -> io::Error {
         let error = io::Error::other(format!(
             "{what} with the index {:?} arrived out of order, after {:?}. Start this node again; it resumes from the \

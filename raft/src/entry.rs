@@ -25,7 +25,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Data, NodeId, MemberRecord>;
+    type Membership = openraft::Membership<NodeId, MemberRecord>;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, MemberRecord>;
+    type Payload = openraft::EntryPayload<Data, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -45,6 +47,9 @@ pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
+
+/// Id that no member has.
+pub(crate) const NOBODY: NodeId = 0;
 
 /// A log id whose leader is node 1.
 #[cfg(any(test, feature = "fuzzing"))]

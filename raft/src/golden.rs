@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
@@ -245,16 +245,19 @@ fn messages_of_version_1_keep_their_form() {
         answer(
             6,
             Some(space()),
-            Err(StreamAppendError::Conflict(log_id(300))),
+            Err(AppendError::Conflict {
+                log_id: log_id(300),
+                hint: None,
+            }),
         ),
-        answer(7, None, Err(StreamAppendError::HigherVote(vote))),
+        answer(7, None, Err(AppendError::HigherVote(vote))),
     ];
     check("append-answer-1.hex", &answers);
 
     let request = VoteRequest {
         vote,
         last_log_id: Some(log_id(302)),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(Vote::new_committed(6, 1)),
     };
     let transfer = TransferLeaderRequest::new(vote, 3, Some(log_id(302)));
     check(

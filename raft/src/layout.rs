@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use openraft::errors::MembershipError;
+use openraft::errors::{EmptyMembership, MembershipError};
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
@@ -18,7 +18,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::entry::{
-    Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    Data, Entry, LeaderId, LogId, MemberRecord, NOBODY, SnapshotMeta, StoredMembership, TypeConfig,
+    Vote,
 };
 use crate::settings::NodeId;
 
@@ -153,7 +154,10 @@ impl HasLayout for Membership<NodeId, MemberRecord> {
     }
 
     fn from_layout(MembershipLayout { voters, members }: MembershipLayout) -> Checked<Self> {
-        Membership::new(voters, members)
+        if voters.iter().any(BTreeSet::is_empty) {
+            return Err(EmptyMembership {}.into());
+        }
+        Ok(Membership::new(voters, members)?)
     }
 }
 
@@ -266,20 +270,23 @@ pub(crate) enum AppendErrorLayout {
     HigherVote(VoteLayout),
 }
 
-impl HasLayout for StreamAppendError<TypeConfig> {
+impl HasLayout for AppendError<TypeConfig> {
     type Layout = AppendErrorLayout;
 
     fn to_layout(&self) -> AppendErrorLayout {
         match self {
-            StreamAppendError::Conflict(id) => AppendErrorLayout::Conflict(id.to_layout()),
-            StreamAppendError::HigherVote(vote) => AppendErrorLayout::HigherVote(vote.to_layout()),
+            AppendError::Conflict { log_id, .. } => AppendErrorLayout::Conflict(log_id.to_layout()),
+            AppendError::HigherVote(vote) => AppendErrorLayout::HigherVote(vote.to_layout()),
         }
     }
 
     fn from_layout(layout: AppendErrorLayout) -> Checked<Self> {
         match layout {
-            AppendErrorLayout::Conflict(id) => value(id).map(StreamAppendError::Conflict),
-            AppendErrorLayout::HigherVote(vote) => value(vote).map(StreamAppendError::HigherVote),
+            AppendErrorLayout::Conflict(id) => Ok(AppendError::Conflict {
+                log_id: value(id)?,
+                hint: None,
+            }),
+            AppendErrorLayout::HigherVote(vote) => value(vote).map(AppendError::HigherVote),
         }
     }
 }
@@ -299,15 +306,17 @@ impl HasLayout for VoteRequest<TypeConfig> {
         VoteRequestLayout {
             vote: self.vote.to_layout(),
             last: self.last_log_id.to_layout(),
-            transfer: self.leadership_transfer,
+            transfer: self.leadership_transfer_from.is_some(),
         }
     }
 
     fn from_layout(layout: VoteRequestLayout) -> Checked<Self> {
+        // The message does not name the leader, but its term is the one before the candidate's.
+        let leader = Vote::new_committed(layout.vote.term.saturating_sub(1), NOBODY);
         Ok(VoteRequest {
             vote: value(layout.vote)?,
             last_log_id: value(layout.last)?,
-            leadership_transfer: layout.transfer,
+            leadership_transfer_from: layout.transfer.then_some(leader),
         })
     }
 }

@@ -44,9 +44,7 @@ fn config(settings: &Settings, timers: &Timers) -> Result<Config, StartError> {
     // A heartbeat right after an acknowledged append tells nothing new. But the gap must never come
     // near the lease.
     let min_interval = heartbeat / 2;
-    // openraft adds the interval of its ticks when it validates that gap.
-    let tick_interval = heartbeat * 13 / 64;
-    let may_skip_heartbeats = tick_interval + heartbeat + min_interval < lease / 2;
+    let may_skip_heartbeats = heartbeat + min_interval < lease / 2;
 
     let config = Config {
         cluster_name: settings.cluster.clone(),

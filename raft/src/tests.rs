@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{SinkExt, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
@@ -264,7 +264,7 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
     let request = VoteRequest {
         vote: Vote::new(term + 1, candidate),
         last_log_id,
-        leadership_transfer: true,
+        leadership_transfer_from: Some(vote),
     };
     let granted = tokio::spawn(async move { of_voter.vote(request).await });
     let until_silent = async { while ask(&mut link, heartbeat()).await.is_some() {} };
@@ -281,7 +281,7 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
         .unwrap();
     let late: AppendAnswer = frame::decode(&late).unwrap();
     assert!(
-        matches!(late.result, Err(StreamAppendError::HigherVote(_))),
+        matches!(late.result, Err(AppendError::HigherVote(_))),
         "{:?}",
         late.result
     );
@@ -292,7 +292,7 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
 async fn ask(
     link: &mut Link,
     heartbeat: AppendEntriesRequest<TypeConfig>,
-) -> Option<StreamAppendResult<TypeConfig>> {
+) -> Option<AppendResult<TypeConfig>> {
     let number = link.next;
     link.next += 1;
     link.wire

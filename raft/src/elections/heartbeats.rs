@@ -1,5 +1,5 @@
 //! Heartbeats of a leader: regular ones, more of them over long distances, and pauses without a
-//! majority. openraft's own timer is off, because it wakes every member five times in an interval.
+//! majority. openraft's own timer is off, because it knows only the regular ones.
 //!
 //! A leader may write for one lease after it sent a heartbeat that a majority has answered.
 //! openraft sends the next heartbeat only after the answers to the last one, and dates it by its

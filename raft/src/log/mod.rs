@@ -420,8 +420,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         Ok(self.shared.window().vote)
     }
 
-    /// Returns nothing if `start` is purged. openraft 0.10.0-alpha.37 can purge under a stream that
-    /// it has closed, which would send the later entries as if they began at `start`.
+    /// Returns nothing if `start` is purged, so that no later entry passes for that one.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start..end, self.shared.read_bytes_max).await?;
         let first = entries.first().map(|first| first.log_id.index);

@@ -49,7 +49,7 @@ pub(super) async fn await_successor(
                 to,
                 "leadership was transferred, and the target did not take it; an election follows"
             );
-            resign(&raft, term, to).await;
+            resign(&raft, Vote::new_committed(term, local.id), to).await;
             Err(ChangeError::Unknown)
         }
     }
@@ -60,15 +60,15 @@ pub(super) async fn await_successor(
 /// grants `to` the vote that `to` should have asked for, which is always safe. That makes this
 /// member a follower, which can be elected like any other.
 ///
-/// `term` is that of the transfer, not the current one. If `to` has asked in the meantime and leads
+/// `from` is the vote of the transfer, not the current one. If `to` has asked meanwhile and leads
 /// in the next term, a vote beyond that term would reach `to` as its own, and contradict its
 /// leadership.
-async fn resign(raft: &OpenRaft, term: u64, to: NodeId) {
+async fn resign(raft: &OpenRaft, from: Vote, to: NodeId) {
     let last_log_id = raft.data_metrics().borrow_watched().last_log;
     let request = VoteRequest {
-        vote: Vote::new(term + 1, to),
+        vote: Vote::new(from.leader_id.term + 1, to),
         last_log_id,
-        leadership_transfer: true,
+        leadership_transfer_from: Some(from),
     };
     if let Err(e) = raft.vote(request).await {
         warn!(error = %e, "the leader can't resign");

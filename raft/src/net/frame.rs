@@ -22,7 +22,7 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
@@ -273,7 +273,7 @@ pub(crate) struct AppendAnswer {
     /// Space left on the acceptor, if it is short of space.
     pub(crate) short: Option<Space>,
     #[serde(with = "layout")]
-    pub(crate) result: StreamAppendResult<TypeConfig>,
+    pub(crate) result: AppendResult<TypeConfig>,
 }
 
 /// Request for `Vote`.

@@ -18,8 +18,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -28,15 +28,13 @@ use super::frame::{self, AppendAnswer, AppendMessage, Purpose, VoteAnswer, VoteM
 use super::link::{Destination, Link, LinkError, LinkPool};
 use super::local_member::LocalMember;
 use super::transfer;
-use crate::entry::{MemberRecord, TypeConfig, Vote};
+use crate::entry::{MemberRecord, NOBODY, TypeConfig, Vote};
 use crate::log_throttle::LogThrottle;
 use crate::settings::NodeId;
 use crate::snapshot::SnapshotFile;
 
 /// Appends on the way to one member at once. openraft on the accepting side takes as many.
 const PIPELINE_MAX: usize = 64;
-/// Id that no member has.
-const NOBODY: NodeId = 0;
 /// Pauses of openraft before it repeats an append or a snapshot that failed. They do not limit
 /// attempts to connect, which `pacing` does.
 const BACKOFF: [Duration; 4] = [
@@ -149,10 +147,12 @@ impl Peer {
 
     /// Logs an answer that shows that the member lacks an entry that it has acknowledged. A
     /// heartbeat names only such entries.
-    fn check_for_reversion(&mut self, answer: &StreamAppendResult<TypeConfig>) {
+    fn check_for_reversion(&mut self, answer: &AppendResult<TypeConfig>) {
         match answer {
             Ok(matched) => self.acknowledged = self.acknowledged.max(matched.index()),
-            Err(StreamAppendError::Conflict(missing)) => {
+            Err(AppendError::Conflict {
+                log_id: missing, ..
+            }) => {
                 let was_acknowledged = self.acknowledged.take() >= Some(missing.index);
                 if (was_acknowledged || self.purpose == Purpose::Heartbeat)
                     && self.reversions.is_due()
@@ -165,13 +165,13 @@ impl Peer {
                     );
                 }
             }
-            Err(StreamAppendError::HigherVote(_)) => {}
+            Err(AppendError::HigherVote(_)) => {}
         }
     }
 
-    /// Makes a leader step down for a later vote that names the leader itself. Members before 0.3.0
-    /// invent one when a transfer is slow, and openraft would take it and go on leading. A vote for
-    /// nobody in that term elects no member, so it is safe.
+    /// Makes a leader or a candidate step down for a later vote that names this member. Members
+    /// before 0.3.0 invent one when a transfer is slow, and openraft would take it and go on. A vote
+    /// for nobody in that term elects no member, so it is safe.
     fn disown(&self, vote: &mut Vote) {
         if !vote.committed && vote.leader_id.node_id == self.local.id {
             vote.leader_id.node_id = NOBODY;
@@ -202,8 +202,14 @@ impl NetVote<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let within = self.local.limits.vote_within;
+        let asked = rpc.vote;
         match self.call(VoteMessage::Vote(rpc), within).await? {
-            VoteAnswer::Vote(answer) => Ok(answer),
+            VoteAnswer::Vote(mut answer) => {
+                if answer.vote > asked {
+                    self.disown(&mut answer.vote);
+                }
+                Ok(answer)
+            }
             VoteAnswer::Transfer(_) | VoteAnswer::Stopped => Err(self.stopped()),
         }
     }
@@ -283,7 +289,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -385,7 +391,7 @@ where
     fn poll_answer(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<RpcResult<StreamAppendResult<TypeConfig>>>> {
+    ) -> Poll<Option<RpcResult<AppendResult<TypeConfig>>>> {
         if self.link.is_none() {
             return Poll::Ready(None);
         }
@@ -401,7 +407,7 @@ where
         };
 
         self.peer.check_for_reversion(&answer);
-        if let Err(StreamAppendError::HigherVote(vote)) = &mut answer {
+        if let Err(AppendError::HigherVote(vote)) = &mut answer {
             self.peer.disown(vote);
         }
         if answer.is_err() {
@@ -414,7 +420,7 @@ where
     fn poll_io(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<io::Result<Option<StreamAppendResult<TypeConfig>>>> {
+    ) -> Poll<io::Result<Option<AppendResult<TypeConfig>>>> {
         loop {
             if let Poll::Ready(answer) = self.poll_receive(cx)? {
                 return Poll::Ready(Ok(Some(answer)));
@@ -437,10 +443,7 @@ where
         Pin::new(&mut self.link.as_mut().expect("checked before every poll").wire)
     }
 
-    fn poll_receive(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<io::Result<StreamAppendResult<TypeConfig>>> {
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AppendResult<TypeConfig>>> {
         loop {
             let frame = ready!(self.wire().poll_next(cx)).ok_or(io::ErrorKind::UnexpectedEof)?;
             let AppendAnswer {
@@ -494,8 +497,7 @@ where
     /// Puts a request into the buffer of the link, which must be ready for it.
     fn start_send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> io::Result<()> {
         let local = &self.peer.local;
-        // openraft reads the commit after it has checked that it still leads, so the commit may be
-        // that of its successor, whose vote is in the log by then.
+        // A later leader may have changed the log or the commit while the request was read.
         if local.elections.is_superseded(request.vote) {
             let why = "this member leads no more";
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));

@@ -451,7 +451,8 @@ impl Server {
             meta: head.meta,
             snapshot: file,
         };
-        let installed = safeguards::install_durably(&self.raft, head.vote, snapshot).await?;
+        let installed = self.raft.install_full_snapshot(head.vote, snapshot).await;
+        let installed = installed.map_err(io::Error::other)?;
 
         let took = began.elapsed();
         self.counters.snapshots_installed.add(took);

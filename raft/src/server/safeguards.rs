@@ -1,17 +1,10 @@
-//! Checks around openraft's handling of appends, snapshots and votes.
+//! Checks of appends and votes before openraft gets them.
 //!
-//! All but [`contradicts`] close a race of openraft 0.10.0-alpha.37 that openraft 0.10.2 closes
-//! itself. They hold on the accepting side, so they also cover what members of earlier releases
-//! send.
+//! Leaders up to release 0.3.0 can send a foreign commit or a gap, after a race in their openraft.
 
-use std::io;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 
-use openraft::alias::SnapshotOf;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest};
-
-use crate::apply::OpenRaft;
 use crate::entry::{LogId, TypeConfig, Vote};
-use crate::snapshot::SnapshotFile;
 
 /// Drops a commit of a later leader than the sender. The stream of a deposed leader can pick one
 /// up, and openraft would apply the entries of that stream, which the later leader has overwritten.
@@ -48,46 +41,15 @@ pub(super) fn contradicts(append: &AppendEntriesRequest<TypeConfig>, applied: Lo
 }
 
 /// Lets a request override the lease of this member's leader only if a leader of the same term
-/// began the transfer: its candidate stands in the next term. A delayed request from an earlier
-/// transfer would depose a working leader.
+/// began the transfer. The message tells only that term, and openraft compares whole votes. A delayed
+/// request from an earlier transfer would depose a working leader.
 pub(super) fn without_late_transfer(
     mut request: VoteRequest<TypeConfig>,
     own: Option<Vote>,
 ) -> VoteRequest<TypeConfig> {
-    let next_term = own.and_then(|own| own.leader_id.term.checked_add(1));
-    request.leadership_transfer &= next_term == Some(request.vote.leader_id.term);
+    let term = request
+        .leadership_transfer_from
+        .map(|from| from.leader_id.term);
+    request.leadership_transfer_from = own.filter(|own| Some(own.leader_id.term) == term);
     request
-}
-
-/// Installs a snapshot, and returns when all that it covers is durable. openraft skips a snapshot
-/// of entries that it knows as committed, and answers at once, although its log may not have
-/// flushed them. It answers an append behind these entries only after the flush.
-pub(super) async fn install_durably(
-    raft: &OpenRaft,
-    vote: Vote,
-    snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
-) -> io::Result<SnapshotResponse<TypeConfig>> {
-    let prev_log_id = snapshot.meta.last_log_id;
-    let installed = raft
-        .install_full_snapshot(vote, snapshot)
-        .await
-        .map_err(io::Error::other)?;
-    if installed.vote != vote {
-        return Ok(installed);
-    }
-
-    let barrier = AppendEntriesRequest {
-        vote,
-        prev_log_id,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
-    let answer = raft.append_entries(barrier).await;
-    match answer.map_err(io::Error::other)? {
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(installed),
-        AppendEntriesResponse::HigherVote(vote) => Ok(SnapshotResponse { vote }),
-        AppendEntriesResponse::Conflict => {
-            Err(io::Error::other("the log contradicts the snapshot"))
-        }
-    }
 }

@@ -302,7 +302,7 @@ async fn only_a_transfer_of_the_current_term_overrides_the_lease() {
         let request = VoteRequest {
             vote: Vote::new(term, 3),
             last_log_id: Some(scene.last),
-            leadership_transfer: true,
+            leadership_transfer_from: Some(scene.vote),
         };
         assert_eq!(
             candidate
@@ -355,7 +355,7 @@ async fn a_leader_outlasts_a_later_vote_that_a_follower_has_invented_for_it() {
     let invented = VoteRequest {
         vote: Vote::new(term, scene.leader),
         last_log_id: Some(scene.last),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(scene.vote),
     };
     let (follower, _) = scene.world.nodes[&scene.follower].parts();
     assert!(follower.vote(invented).await.unwrap().vote_granted);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use openraft::raft::{StreamAppendError, TransferLeaderError};
+use openraft::raft::{AppendError, TransferLeaderError};
 use openraft::{EntryPayload, Membership};
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
@@ -12,7 +12,7 @@ use proptest::result::maybe_ok;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
-use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, StoredMembership};
+use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, NOBODY, StoredMembership};
 
 /// Numbers next to every power of two, where varints grow and narrower types end, and any others.
 fn number() -> impl Strategy<Value = u64> {
@@ -237,8 +237,8 @@ fn appends_survive_a_round_trip() {
             short,
         });
     let error = prop_oneof![
-        log_id().prop_map(StreamAppendError::Conflict),
-        vote().prop_map(StreamAppendError::HigherVote)
+        log_id().prop_map(|log_id| AppendError::Conflict { log_id, hint: None }),
+        vote().prop_map(AppendError::HigherVote)
     ];
     let answers = (
         number(),
@@ -256,10 +256,11 @@ fn appends_survive_a_round_trip() {
 fn votes_survive_a_round_trip() {
     let fields = || (vote(), option::of(log_id()), any::<bool>());
     let request = || {
-        fields().prop_map(|(vote, last_log_id, leadership_transfer)| VoteRequest {
+        fields().prop_map(|(vote, last_log_id, is_transfer)| VoteRequest {
             vote,
             last_log_id,
-            leadership_transfer,
+            leadership_transfer_from: is_transfer
+                .then(|| Vote::new_committed(vote.leader_id.term.saturating_sub(1), NOBODY)),
         })
     };
     let requests = prop_oneof![
