@@ -1,151 +1,45 @@
 //! State machine that openraft drives: passes committed entries on to the application.
+//!
+//! openraft would stop storing entries and votes while a large state is restored. So a snapshot, and
+//! the entries behind it, only go to the `backlog` here, and the `loader` brings the application up
+//! to them. openraft then counts more as applied than the application has. [`Progress`] has the
+//! true position, and reads and leadership rely on that one alone.
 
-use std::collections::BTreeMap;
+mod backlog;
+mod builder;
+mod loader;
+mod progress;
+
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt};
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, alias};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
-use tracing::{error, warn};
+use tokio::time::Instant;
+use tracing::error;
 
 use crate::blocking;
 use crate::counters::ReplicaCounters;
 use crate::disk::failure::{disk_failure, is_disk_error};
-use crate::entry::{Entry, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::entry::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::log::LogReader;
-use crate::machine::{FrozenState, StateMachine};
+use crate::machine::StateMachine;
 use crate::member_history::MemberHistory;
-use crate::membership_version::{Generation, MembershipVersion};
-use crate::settings::NodeId;
 use crate::snapshot::{Head, SnapshotFile, Snapshots};
-
-/// First pause after a snapshot found no space. The pause doubles with every attempt, because
-/// repeated partial writes would keep the disk busy for nothing.
-const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(1);
-
-/// Longest pause after a snapshot found no space.
-const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(crate) use backlog::Backlog;
+use builder::Builder;
+pub(crate) use loader::{LoadError, Loader};
+pub(crate) use progress::Progress;
 
 /// Handle of openraft, which drives an [`Applier`].
 pub(crate) type OpenRaft = openraft::Raft<TypeConfig, Applier>;
 
 type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotFile>;
-
-/// Apply position of this member. The index advances with every entry, before its proposer gets an
-/// answer. Tasks that wait for an index are woken once for each batch.
-pub(crate) struct Progress {
-    index: AtomicU64,
-    applied: watch::Sender<Option<LogId>>,
-    membership: watch::Sender<AppliedMembership>,
-}
-
-/// Members and their history. All parts always come from the same applied membership.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AppliedMembership {
-    pub(crate) history: MemberHistory,
-    pub(crate) members: BTreeMap<NodeId, MemberRecord>,
-    generation: Generation,
-    index: u64,
-}
-
-impl AppliedMembership {
-    /// Whether the node was a member once and is none any more. This never changes back, because
-    /// ids are not used twice.
-    pub(crate) fn was_removed(&self, id: NodeId) -> bool {
-        self.history.directories.contains_key(&id) && !self.members.contains_key(&id)
-    }
-}
-
-impl Progress {
-    pub(crate) fn new() -> Progress {
-        Progress {
-            index: AtomicU64::new(0),
-            applied: watch::Sender::new(None),
-            membership: watch::Sender::default(),
-        }
-    }
-
-    /// Member history as of the last applied membership.
-    pub(crate) fn history(&self) -> MemberHistory {
-        self.membership.borrow().history.clone()
-    }
-
-    /// The last applied membership, and a signal of changes.
-    pub(crate) fn membership(&self) -> watch::Receiver<AppliedMembership> {
-        self.membership.subscribe()
-    }
-
-    pub(crate) fn was_removed(&self, id: NodeId) -> bool {
-        self.membership.borrow().was_removed(id)
-    }
-
-    /// Membership version of the member `node`, whose latest membership in the log is `logged_at`.
-    pub(crate) fn membership_version(&self, node: NodeId, logged_at: u64) -> MembershipVersion {
-        let AppliedMembership {
-            history,
-            generation,
-            index,
-            ..
-        } = &*self.membership.borrow();
-        MembershipVersion {
-            node,
-            cluster_id: history.cluster_id,
-            generation: *generation,
-            applied_at: *index,
-            logged_at,
-            second_leader: None,
-        }
-    }
-
-    fn record_membership(&self, history: &MemberHistory, membership: &StoredMembership) {
-        let members = membership
-            .nodes()
-            .map(|(id, record)| (*id, record.clone()))
-            .collect();
-        let generation = Generation::of(history, membership);
-        let index = membership.log_id().index().unwrap_or(0);
-
-        self.membership.send_replace(AppliedMembership {
-            history: history.clone(),
-            members,
-            generation,
-            index,
-        });
-    }
-
-    pub(crate) fn index(&self) -> u64 {
-        self.index.load(Ordering::Acquire)
-    }
-
-    /// Last entry of the latest applied batch.
-    pub(crate) fn last_applied(&self) -> Option<LogId> {
-        *self.applied.borrow()
-    }
-
-    pub(crate) fn watch(&self) -> watch::Receiver<Option<LogId>> {
-        self.applied.subscribe()
-    }
-
-    /// Waits until `index` is applied. Never returns if the replica stops, so the caller sets a
-    /// limit.
-    pub(crate) async fn wait_for(&self, index: u64) {
-        if self.index() >= index {
-            return;
-        }
-
-        let mut applied = self.watch();
-        // `self` owns the sender, so the wait can't fail.
-        let waited = applied.wait_for(|_| self.index() >= index).await;
-        drop(waited);
-    }
-}
 
 /// Size above which an entry is applied apart from the other tasks of this thread. Handing those
 /// over costs some microseconds.
@@ -161,6 +55,8 @@ pub(crate) struct Applier {
     snapshots: Arc<Snapshots>,
     progress: Arc<Progress>,
     counters: Arc<ReplicaCounters>,
+    backlog: Arc<Backlog>,
+    /// Last entry that openraft has handed over.
     applied: Option<LogId>,
     membership: StoredMembership,
     history: MemberHistory,
@@ -186,6 +82,7 @@ impl Applier {
             snapshots,
             progress,
             counters,
+            backlog: Arc::default(),
             applied: None,
             membership: StoredMembership::default(),
             history: MemberHistory::default(),
@@ -194,9 +91,10 @@ impl Applier {
         }
     }
 
-    pub(crate) fn with_log(self, log: LogReader) -> Applier {
+    pub(crate) fn with_log(self, log: LogReader, backlog: Arc<Backlog>) -> Applier {
         Applier {
             log: Some(log),
+            backlog,
             ..self
         }
     }
@@ -209,22 +107,37 @@ impl Applier {
         }
     }
 
-    fn apply_one(&mut self, entry: Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
+    /// Moves past the next entry, and records its membership, if it has one.
+    fn accept(&mut self, entry: &Entry) -> io::Result<()> {
         let id = entry.log_id;
         if self.checks_order && id.index != self.applied.next_index() {
             return Err(self.out_of_order("an entry", Some(id)));
         }
 
-        match entry.payload {
-            EntryPayload::Normal(data) => self.machine.apply(id.index, &data.0, reply)?,
-            EntryPayload::Blank => self.machine.applied(id.index),
-            EntryPayload::Membership(members) => {
-                self.history.note(members.nodes());
-                self.membership = StoredMembership::new(Some(id), members);
-                self.progress
-                    .record_membership(&self.history, &self.membership);
-                self.machine.applied(id.index);
-            }
+        if let EntryPayload::Membership(members) = &entry.payload {
+            self.history.note(members.nodes());
+            self.membership = StoredMembership::new(Some(id), members.clone());
+            self.progress
+                .record_membership(&self.history, &self.membership);
+        }
+        self.applied = Some(id);
+        Ok(())
+    }
+
+    /// Applies an entry on this thread. A large entry takes milliseconds, so the thread first hands
+    /// over its other tasks. One of its duties may be to wait for I/O on behalf of all threads.
+    fn apply_here(&self, entry: &Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
+        let large = match &entry.payload {
+            EntryPayload::Normal(data) => data.0.len() > LARGE_ENTRY_BYTES,
+            EntryPayload::Blank | EntryPayload::Membership(_) => false,
+        };
+        // `block_in_place` panics on a runtime with a single thread.
+        let may_block = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        let apply = || apply_entry(&*self.machine, entry, reply);
+        if large && may_block {
+            tokio::task::block_in_place(apply)?;
+        } else {
+            apply()?;
         }
 
         if let Some(log) = &self.log
@@ -232,31 +145,8 @@ impl Applier {
         {
             log.write_commit_mark();
         }
-
-        self.applied = Some(id);
-        self.progress.index.store(id.index, Ordering::Release);
+        self.progress.advance(entry.log_id.index);
         Ok(())
-    }
-
-    /// Applies an entry, and turns a panic of the machine into an error. A large entry takes
-    /// milliseconds, so this thread first hands over its other tasks. One of its duties may be to
-    /// wait for I/O on behalf of all threads.
-    fn apply_safely(&mut self, entry: Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
-        let large = match &entry.payload {
-            EntryPayload::Normal(data) => data.0.len() > LARGE_ENTRY_BYTES,
-            EntryPayload::Blank | EntryPayload::Membership(_) => false,
-        };
-        // `block_in_place` panics on a runtime with a single thread.
-        let may_block = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        let apply = || {
-            catch_unwind(AssertUnwindSafe(|| self.apply_one(entry, reply))).map_err(|_| panicked())
-        };
-
-        if large && may_block {
-            tokio::task::block_in_place(apply)?
-        } else {
-            apply()?
-        }
     }
 
     /// Prepares a snapshot of the current state; `None` if the machine panicked.
@@ -315,6 +205,23 @@ pub(crate) fn snapshot_error(
     error
 }
 
+/// Applies an entry, and turns a panic of the machine into an error.
+fn apply_entry(
+    machine: &dyn StateMachine,
+    entry: &Entry,
+    reply: Option<&mut Vec<u8>>,
+) -> io::Result<()> {
+    let index = entry.log_id.index;
+    let apply = || match &entry.payload {
+        EntryPayload::Normal(data) => machine.apply(index, &data.0, reply),
+        EntryPayload::Blank | EntryPayload::Membership(_) => {
+            machine.applied(index);
+            Ok(())
+        }
+    };
+    catch_unwind(AssertUnwindSafe(apply)).map_err(|_| panicked())?
+}
+
 fn panicked() -> io::Error {
     io::Error::other("the state machine panicked; its state can't be trusted")
 }
@@ -340,21 +247,36 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 turn = Instant::now();
             }
 
+            self.accept(&entry)?;
+            if responder.is_some() {
+                // The loader gives no replies. Only a deposed leader can still have a proposer.
+                self.backlog.close();
+            }
+            if self.backlog.take(entry.log_id).await {
+                continue;
+            }
+
             match responder {
-                None => self.apply_safely(entry, None)?,
+                None => self.apply_here(&entry, None)?,
                 Some(responder) => {
                     let mut reply = Vec::new();
-                    self.apply_safely(entry, Some(&mut reply))?;
+                    self.apply_here(&entry, Some(&mut reply))?;
                     responder.send(reply);
                 }
             }
         }
 
-        self.progress.applied.send_replace(self.applied);
+        if self.backlog.is_empty() {
+            self.progress.publish(self.applied);
+        }
         Ok(())
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
+        // The snapshot would claim entries that the machine lacks, and they would be purged.
+        if !self.backlog.is_empty() {
+            return None;
+        }
         self.freeze()
     }
 
@@ -372,34 +294,23 @@ impl RaftStateMachine<TypeConfig> for Applier {
             return Err(self.out_of_order("a snapshot", meta.last_log_id));
         }
 
-        let machine = self.machine.clone();
+        // The file must be durable now, because openraft purges the log afterwards.
         let snapshots = self.snapshots.clone();
-        let installed = blocking::run(move || {
-            // The file must be durable before the state changes, because openraft purges the log
-            // afterwards.
-            let installed = snapshots.install(&snapshot)?;
-            catch_unwind(AssertUnwindSafe(|| installed.restore(&*machine)))
-                .map_err(|_| panicked())??;
-            Ok::<_, io::Error>(installed)
-        });
+        let installed = blocking::run(move || snapshots.install(&snapshot));
         let installed = installed
             .await
             .map_err(io::Error::other)?
             .map_err(|e| self.fail(e))?;
 
-        self.counters
-            .snapshot_bytes
-            .store(installed.len()?, Ordering::Relaxed);
+        let bytes = installed.len()?;
+        self.counters.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.history = installed.head.history.clone();
         self.progress
             .record_membership(&self.history, &self.membership);
 
-        self.progress
-            .index
-            .store(meta.last_log_id.map_or(0, |id| id.index), Ordering::Release);
-        self.progress.applied.send_replace(self.applied);
+        self.backlog.replace_with(installed, bytes);
         Ok(())
     }
 
@@ -408,72 +319,5 @@ impl RaftStateMachine<TypeConfig> for Applier {
             meta: file.head.meta.clone(),
             snapshot: file,
         }))
-    }
-}
-
-/// Writes a frozen state to a snapshot file, while the machine applies further entries.
-pub(crate) struct Builder {
-    head: Head,
-    frozen: Mutex<Option<Box<dyn FrozenState>>>,
-    snapshots: Arc<Snapshots>,
-    counters: Arc<ReplicaCounters>,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = SnapshotFile;
-
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let frozen = self
-            .frozen
-            .lock()
-            .expect("nothing panics while it holds the frozen state")
-            .take();
-        let mut frozen =
-            frozen.ok_or_else(|| io::Error::other("a frozen state is written once"))?;
-
-        // Waits until there is space for a snapshot as large as the last one and a quarter more, so
-        // that a snapshot that is begun can be finished.
-        let bytes = self
-            .snapshots
-            .current()
-            .map_or(Ok(0), |current| current.len())?;
-
-        let mut pause = SNAPSHOT_PAUSE_MIN;
-        let (file, began) = loop {
-            if !self.snapshots.space.wait_for_room(bytes + bytes / 4).await {
-                return Err(io::Error::other("the replica stops"));
-            }
-
-            let began = Instant::now();
-            let head = self.head.clone();
-            let snapshots = self.snapshots.clone();
-            // The frozen state comes back, because another attempt may need it.
-            let writing = blocking::run(move || (snapshots.write(head, &*frozen), frozen));
-            let (written, returned) = writing.await.map_err(io::Error::other)?;
-            frozen = returned;
-
-            match written {
-                Ok(file) => break (file, began),
-                Err(e) if e.kind() == io::ErrorKind::StorageFull => {
-                    warn!(
-                        dir = %self.snapshots.dir.display(),
-                        error = %e,
-                        "no space for a snapshot; trying again later"
-                    );
-                    sleep(pause).await;
-                    pause = (pause * 2).min(SNAPSHOT_PAUSE_MAX);
-                }
-                Err(e) => return Err(snapshot_error(&self.counters, &self.snapshots, e)),
-            }
-        };
-
-        self.counters.snapshots_built.add(began.elapsed());
-        self.counters
-            .snapshot_bytes
-            .store(file.len()?, Ordering::Relaxed);
-        Ok(Snapshot {
-            meta: file.head.meta.clone(),
-            snapshot: file,
-        })
     }
 }

@@ -1,6 +1,11 @@
 //! Compaction of the log: when to take snapshots, and how much of the log to keep for lagging
 //! members.
 //!
+//! A restart loads the snapshot and replays the log behind it. So a snapshot is taken before that
+//! replay costs as much as the load. The entries before the former snapshot are purged then: a member
+//! that lacks them gets its state sooner from a snapshot. The number of entries and the size of the
+//! log have limits, too.
+//!
 //! openraft purges what a snapshot covers, except for `entries_kept_after_snapshot` and for what it
 //! is just streaming to a member. So a member that answers gets the log, however slow it is. This
 //! module adds two rules:
@@ -11,24 +16,28 @@
 //!   anyway, and the streams to members that are behind it end. Then the log is purged, and these
 //!   members receive the snapshot.
 //!
-//! The limits follow the size of a large state. The next snapshot waits until the log has half the
-//! size of the last one, so snapshots write about twice the bytes of the log. And the log is held
-//! up to four times that size, so a member can receive and install a snapshot while entries go on.
+//! The limits follow the size of a large state. Cheap entries cause no snapshot until the log has
+//! half the size of the last one. And the log is held up to four times that size, so a member can
+//! receive a snapshot while entries go on.
 //!
 //! All members have the same log. With the same limits they would all write a large snapshot at
 //! once, and every majority would be slow. So each member has its own share of the limits.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
 use switchboard_deadline::Deadline;
 use tracing::info;
 
-use crate::apply::{OpenRaft, Progress};
+use crate::apply::{Backlog, OpenRaft, Progress};
 use crate::counters::ReplicaCounters;
+use crate::entry::TypeConfig;
 use crate::log::LogReader;
+use crate::machine::StateMachine;
 use crate::settings::Limits;
 
 /// Interval at which the size of the log is checked.
@@ -39,6 +48,13 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Share of the limits at which each member writes a large snapshot, in eighths, by its rank.
 const EIGHTHS: [u64; 5] = [8, 7, 6, 9, 10];
+
+/// Cost of a replay at which a snapshot is taken, in percent of the last snapshot's size. The rest
+/// is for the member's share, and for the entries that arrive while the snapshot is written.
+const REPLAY_PERCENT: u64 = 60;
+
+/// Cost of a replay that is worth no snapshot: it takes about as long as the start of a process.
+const REPLAY_COST_MIN: u64 = 4 << 20;
 
 /// Transfers to members that lag behind.
 #[derive(Default)]
@@ -73,9 +89,11 @@ impl LaggingMembers {
 /// Sizes of the log, in bytes, beside a snapshot.
 #[derive(Debug, PartialEq, Eq)]
 struct Thresholds {
+    /// Cost of a replay at which a snapshot is taken, whatever the size of the log.
+    replay_cost: u64,
     /// Number of entries after which a snapshot is taken.
     entries: u64,
-    /// Below this size no snapshot is taken, whatever the number of entries.
+    /// Below this size the number of entries causes no snapshot.
     snapshot_min: u64,
     /// Above this size one is taken, whatever that number.
     snapshot_max: u64,
@@ -94,6 +112,7 @@ impl Thresholds {
         let share = |limit: u64| limit.saturating_mul(eighths).div_ceil(8);
 
         Self {
+            replay_cost: share(snapshot_bytes / 100 * REPLAY_PERCENT).max(REPLAY_COST_MIN),
             entries: share(limits.snapshot_every_entries),
             snapshot_min: share(state / 2),
             snapshot_max: share(limits.snapshot_every_log_bytes.max(state / 2)),
@@ -102,88 +121,112 @@ impl Thresholds {
     }
 }
 
-/// Takes snapshots and limits the log, until the replica stops. Also writes the commit mark of the
-/// last entry before a pause.
-pub(crate) async fn run(
-    raft: &OpenRaft,
-    log: &LogReader,
-    progress: &Progress,
-    counters: &ReplicaCounters,
-    limits: &Limits,
-    lagging: &LaggingMembers,
-) {
-    let mut purge_target = 0;
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+/// Task that takes snapshots and limits the log.
+pub(crate) struct Compaction {
+    pub(crate) raft: OpenRaft,
+    pub(crate) machine: Arc<dyn StateMachine>,
+    pub(crate) log: LogReader,
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) progress: Arc<Progress>,
+    pub(crate) counters: Arc<ReplicaCounters>,
+}
 
-        // An entry is committed before it is applied, so the mark covers this index.
-        let applied = progress.index();
-        log.write_commit_mark();
+impl Compaction {
+    /// Runs until the replica stops. Also writes the commit mark of the last entry before a pause.
+    pub(crate) async fn run(self, limits: &Limits, lagging: &LaggingMembers) {
+        let Compaction {
+            raft,
+            machine,
+            log,
+            backlog,
+            progress,
+            counters,
+        } = self;
+        let mut purge_target = 0;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
 
-        let (snapshot, purged, rank) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let rank = metrics
-                .membership_config
-                .nodes()
-                .filter(|(id, _)| **id < metrics.id)
-                .count();
-            (
-                metrics.snapshot.index().unwrap_or(0),
-                metrics.purged.index().unwrap_or(0),
+            // An entry is committed before it is applied, so the mark covers this index.
+            let applied = progress.index();
+            log.write_commit_mark();
+            if !backlog.is_empty() {
+                continue;
+            }
+
+            let (snapshot, purged, rank) = {
+                let metrics = raft.metrics();
+                let metrics = metrics.borrow_watched();
+                let rank = metrics
+                    .membership_config
+                    .nodes()
+                    .filter(|(id, _)| **id < metrics.id)
+                    .count();
+                (
+                    metrics.snapshot.index().unwrap_or(0),
+                    metrics.purged.index().unwrap_or(0),
+                    rank,
+                )
+            };
+            let bytes = counters.log.bytes();
+            let thresholds = Thresholds::beside(
+                counters.snapshot_bytes.load(Ordering::Relaxed),
                 rank,
-            )
-        };
-        let bytes = counters.log.bytes();
-        let thresholds = Thresholds::beside(
-            counters.snapshot_bytes.load(Ordering::Relaxed),
-            rank,
-            limits,
-        );
+                limits,
+            );
 
-        let holds_too_much = bytes > thresholds.held_max;
-        // A newer snapshot would purge the entries that the receiver needs next.
-        if lagging.sending.load(Ordering::Relaxed) > 0 && !holds_too_much {
-            continue;
-        }
-
-        let large = bytes > thresholds.snapshot_max;
-        let new_entries = applied.saturating_sub(snapshot);
-        let is_due = new_entries >= thresholds.entries && bytes >= thresholds.snapshot_min;
-        let outcome = if large && snapshot > purge_target {
-            // A few large entries weigh as much as many small ones, so none of them are kept behind
-            // the snapshot.
-            purge_target = snapshot;
-            raft.trigger().purge_log(snapshot).await
-        } else if is_due || (large && new_entries > 0) {
-            raft.trigger().snapshot().await
-        } else {
-            if !large {
-                // An idle member wakes less often. The next entry ends the wait.
-                let _ = Deadline::after(IDLE_INTERVAL)
-                    .limit(progress.wait_for(snapshot + new_entries + 1))
-                    .await;
+            let holds_too_much = bytes > thresholds.held_max;
+            // A newer snapshot would purge the entries that the receiver needs next.
+            if lagging.sending.load(Ordering::Relaxed) > 0 && !holds_too_much {
+                continue;
             }
-            Ok(())
-        };
 
-        // openraft does not purge entries that it is streaming, so those streams must end.
-        if holds_too_much && purged < purge_target {
-            let former_floor = lagging.floor.fetch_max(purge_target + 1, Ordering::Relaxed);
-            if former_floor <= purge_target {
-                info!(
-                    bytes,
-                    purged,
-                    snapshot,
-                    "members that are behind get a snapshot: the log that they need is too large to be kept"
-                );
+            let large = bytes > thresholds.snapshot_max;
+            let new_entries = applied.saturating_sub(snapshot);
+            let is_due = new_entries >= thresholds.entries && bytes >= thresholds.snapshot_min;
+            let is_costly = machine.replay_cost() >= thresholds.replay_cost;
+            let outcome = if large && snapshot > purge_target {
+                // A few large entries weigh as much as many small ones, so none of them are kept behind
+                // the snapshot.
+                purge_target = snapshot;
+                raft.trigger().purge_log(snapshot).await
+            } else if is_costly {
+                replace_snapshot(&raft, snapshot).await
+            } else if is_due || (large && new_entries > 0) {
+                raft.trigger().snapshot().await
+            } else {
+                if !large {
+                    // An idle member wakes less often. The next entry ends the wait.
+                    let _ = Deadline::after(IDLE_INTERVAL)
+                        .limit(progress.wait_for(snapshot + new_entries + 1))
+                        .await;
+                }
+                Ok(())
+            };
+
+            // openraft does not purge entries that it is streaming, so those streams must end.
+            if holds_too_much && purged < purge_target {
+                let former_floor = lagging.floor.fetch_max(purge_target + 1, Ordering::Relaxed);
+                if former_floor <= purge_target {
+                    info!(
+                        bytes,
+                        purged,
+                        snapshot,
+                        "members that are behind get a snapshot: the log that they need is too large to be kept"
+                    );
+                }
             }
-        }
 
-        if outcome.is_err() {
-            return;
+            if outcome.is_err() {
+                return;
+            }
         }
     }
+}
+
+/// Purges the log up to the current snapshot, and takes the next one.
+async fn replace_snapshot(raft: &OpenRaft, current: u64) -> Result<(), Fatal<TypeConfig>> {
+    raft.trigger().purge_log(current).await?;
+    raft.trigger().snapshot().await
 }
 
 #[cfg(test)]

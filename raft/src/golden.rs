@@ -23,8 +23,9 @@ use crate::member_history::MemberHistory;
 use crate::membership_version::{Generation, MembershipVersion};
 use crate::net::discovery::{Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::{
-    AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer,
-    Purpose, ReadAnswer, Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    AppendAnswer, AppendMessage, FollowerAnswer, FoundingAnswer, FoundingMessage, Greeting, Hello,
+    JoinAnswer, Purpose, ReadAnswer, Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer,
+    VoteMessage,
 };
 use crate::settings::{Addresses, Formats, LogEngine};
 use crate::snapshot::{BlockReader, BlockWriter, Head};
@@ -253,6 +254,12 @@ fn messages_of_version_1_keep_their_form() {
         answer(7, None, Err(AppendError::HigherVote(vote))),
     ];
     check("append-answer-1.hex", &answers);
+
+    let answers = answers.map(|append| FollowerAnswer {
+        loading: append.result.is_ok(),
+        append,
+    });
+    check("append-answer-4.hex", &answers);
 
     let request = VoteRequest {
         vote,

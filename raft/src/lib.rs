@@ -17,7 +17,7 @@
 //! elections/ compaction        when to ask for votes, and a leader's heartbeats; when to snapshot
 //! leadership                   leader of the group, and the right to act as one
 //! data_dir/                    lock and identity of a data directory, opening, seeds
-//! apply                        committed entries on their way to the application
+//! apply/                       committed entries on their way to the application; loads
 //! snapshot/                    snapshot files and backups
 //! log/                         votes and entries on disk: one writer thread, several engines
 //! membership_version           order of memberships, which tells an old copy from the cluster
@@ -44,6 +44,8 @@
 //!   never votes again.
 //! - A voter whose list names other nodes than its voters elects nobody before it has asked them.
 //!   Of two leaders of one cluster that meet, the one with the earlier members ends.
+//! - A member that loads its state stores entries and votes. It answers no read, asks for no vote
+//!   and takes no snapshot.
 //! - Heartbeats and votes never wait behind entries or snapshots, and only operations that must be
 //!   durable wait for the disk.
 //! - Every queue and every wait has a limit, and so have the attempts to reach an absent member.
@@ -110,5 +112,5 @@ pub use raft::{FatalReason, Raft, SnapshotError};
 pub use reads::ReadError;
 pub use settings::{Addresses, Formats, Limits, LogEngine, NodeId, Settings, SettingsError};
 pub use snapshot::backup::{Backup, BackupInfo};
-pub use status::{Member, MemberRole, MemberState, Role, Standing, Status};
+pub use status::{Loading, Member, MemberRole, MemberState, Role, Standing, Status};
 pub use stream::{Connect, Stream};

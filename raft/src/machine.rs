@@ -31,6 +31,19 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
 
+    /// Cost of applying again all entries since the last `freeze` or `restore`, as the size of a
+    /// snapshot that loads in the same time, in bytes. An estimate, which decides when the next
+    /// snapshot is taken.
+    fn replay_cost(&self) -> u64 {
+        0
+    }
+
+    /// Simulated time that the next load takes.
+    #[cfg(feature = "simulation")]
+    fn load_time(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
     /// Copies the current state, between two applies. The copy must be cheap, O(1) at best:
     /// applying waits for the copy, but not for its serialisation.
     fn freeze(&self) -> Box<dyn FrozenState>;

@@ -158,6 +158,11 @@ pub(crate) fn status(
         },
         state: state_of(id),
         short: local.disk_pressure.shortage_of(*id),
+        loading: if *id == local.id {
+            local.is_loading()
+        } else {
+            state_of(id) == MemberState::Following && local.loading_peers.contains(*id)
+        },
         matched: metrics
             .replication
             .as_ref()

@@ -1,6 +1,7 @@
 //! Handle of a running replica.
 
 use std::fs::File;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use switchboard_deadline::Deadline;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::apply::{OpenRaft, Progress};
-use crate::compaction;
+use crate::apply::{LoadError, Loader, OpenRaft, Progress};
+use crate::compaction::Compaction;
 use crate::counters::{Counters, ReplicaCounters};
 use crate::data_dir::error::StartError;
 use crate::disk::pressure::Shortage;
@@ -40,7 +41,7 @@ use crate::settings::{NodeId, Settings};
 use crate::snapshot::Snapshots;
 use crate::snapshot::backup::Backup;
 use crate::start;
-use crate::status::{MemberRole, Standing, Status};
+use crate::status::{Loading, MemberRole, Standing, Status};
 use crate::stream::{Connect, Stream};
 use crate::tasks::Tasks;
 
@@ -57,6 +58,9 @@ pub enum FatalReason {
     /// fsync.
     #[error("storage failed: {0}")]
     Storage(String),
+    /// The snapshot is damaged, or the application can't read the stored state.
+    #[error("{0}")]
+    Load(String),
     /// A task of the replica panicked.
     #[error("the replica panicked")]
     Panicked,
@@ -108,6 +112,7 @@ struct Inner {
     proposals: Proposals,
     members: Arc<Members>,
     exit_reason: watch::Receiver<Option<ExitReason>>,
+    load_failure: watch::Receiver<Option<String>>,
     leadership: watch::Receiver<Option<Leadership>>,
     changes: watch::Receiver<Status>,
     tasks: Tasks,
@@ -130,9 +135,9 @@ impl Drop for Inner {
 }
 
 impl Raft {
-    /// Starts a replica: recovers its state from disk, and returns as soon as the replica can take
-    /// part and accept streams. A new cluster is founded in the background, once all founders have
-    /// answered (see [`Standing`]). Must be called within a tokio runtime.
+    /// Starts a replica, and returns as soon as it can store entries and vote. The machine gets its
+    /// state afterwards: see [`loaded`](Raft::loaded). A new cluster is founded in the background,
+    /// once all founders have answered (see [`Standing`]). Must be called within a tokio runtime.
     pub fn start(
         settings: Settings,
         machine: Arc<dyn StateMachine>,
@@ -160,9 +165,18 @@ impl Raft {
             pristine,
             closer,
             lock,
-        } = start::build(&settings, machine, connect).await?;
+        } = start::build(&settings, machine.clone(), connect).await?;
 
         let tasks = Tasks::default();
+        let loader = Loader {
+            machine: machine.clone(),
+            log: log.clone(),
+            backlog: local.backlog.clone(),
+            progress: progress.clone(),
+            tasks: tasks.clone(),
+        };
+        let load_failure = start_loader(loader, snapshots.dir.clone(), &tasks);
+
         let bootstrap = Arc::new(Bootstrap::new(
             local.clone(),
             settings.founders.clone(),
@@ -187,25 +201,16 @@ impl Raft {
         };
         let (leadership, changes) = observer.start(&tasks);
 
-        let reader = log.clone();
-        tasks.spawn(async move {
-            let Observer {
-                raft,
-                local,
-                progress,
-                counters,
-                ..
-            } = &observer;
-            compaction::run(
-                raft,
-                &reader,
-                progress,
-                counters,
-                &local.limits,
-                &local.lagging,
-            )
-            .await;
-        });
+        let compaction = Compaction {
+            raft: raft.clone(),
+            machine,
+            log: log.clone(),
+            backlog: local.backlog.clone(),
+            progress: progress.clone(),
+            counters: counters.clone(),
+        };
+        let member = local.clone();
+        tasks.spawn(async move { compaction.run(&member.limits, &member.lagging).await });
 
         let members = Members::new(
             raft.clone(),
@@ -264,6 +269,7 @@ impl Raft {
             proposals,
             members,
             exit_reason,
+            load_failure,
             leadership,
             changes,
             tasks,
@@ -365,6 +371,17 @@ impl Raft {
     /// Index up to which the application has applied here; 0 if nothing.
     pub fn applied(&self) -> u64 {
         self.inner.progress.index()
+    }
+
+    /// Progress of the running load, after a start or a snapshot from the leader. Meanwhile this
+    /// member counts for majorities, but its machine has an older state or none.
+    pub fn loading(&self) -> Option<Loading> {
+        self.inner.local.backlog.loading()
+    }
+
+    /// Waits until no load runs. Never returns if the replica has [`stopped`](Raft::stopped) before.
+    pub async fn loaded(&self) {
+        self.inner.local.backlog.emptied().await;
     }
 
     /// Leadership of this member. `Some` only while it leads, from the moment when it has applied
@@ -526,6 +543,8 @@ impl Raft {
                     return Ok(covered);
                 }
 
+                self.loaded().await;
+
                 // The request has no effect while another snapshot is being taken, so it is
                 // repeated after each change.
                 raft.trigger()
@@ -599,8 +618,12 @@ impl Raft {
         let log = &self.inner.counters.log;
         let mut exit_reason = self.inner.exit_reason.clone();
         let exit_reason = async move { exit_reason.wait_for(Option::is_some).await.ok()?.clone() };
+        let mut load_failure = self.inner.load_failure.clone();
+        let load_failure =
+            async move { load_failure.wait_for(Option::is_some).await.ok()?.clone() };
 
         tokio::select! {
+            Some(why) = load_failure => FatalReason::Load(why),
             reason = ended(&self.inner.raft) => match log.failure() {
                 Some(failure) => FatalReason::Storage(failure.to_owned()),
                 None => reason,
@@ -694,6 +717,23 @@ impl Raft {
             .unwrap();
         held
     }
+}
+
+/// Starts the task of the loads. Returns the signal of their failure.
+fn start_loader(
+    loader: Loader,
+    snapshots: PathBuf,
+    tasks: &Tasks,
+) -> watch::Receiver<Option<String>> {
+    let (to, failure) = watch::channel(None);
+    tasks.spawn(async move {
+        let error = match loader.run().await {
+            LoadError::File(source) => StartError::of_snapshot(&snapshots, source),
+            LoadError::State(source) => StartError::Restore(source.to_string()),
+        };
+        to.send_replace(Some(error.to_string()));
+    });
+    failure
 }
 
 /// Waits until openraft's core has ended.

@@ -259,7 +259,7 @@ pub struct Limits {
     /// Size of the chunks in which a snapshot travels. A transfer takes the memory of one chunk.
     /// Default 1 MiB.
     pub snapshot_chunk_bytes: usize,
-    /// Entries after which a snapshot is taken; limits the replay at a restart to a few seconds.
+    /// Entries after which a snapshot is taken, however cheap they are to replay.
     /// Default 200 000.
     pub snapshot_every_entries: u64,
     /// Bytes of log after which a snapshot is taken, whatever the number of entries; limits the

@@ -9,7 +9,7 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::apply::{Applier, OpenRaft, Progress};
+use crate::apply::{Applier, Backlog, OpenRaft, Progress};
 use crate::blocking;
 use crate::compaction::LaggingMembers;
 use crate::counters::ReplicaCounters;
@@ -23,7 +23,7 @@ use crate::membership::removal;
 use crate::net::address_book::AddressBook;
 use crate::net::decoder::Decoder;
 use crate::net::link::LinkPool;
-use crate::net::local_member::{LocalMember, PeerFormats};
+use crate::net::local_member::{LoadingPeers, LocalMember, PeerFormats};
 use crate::net::pacing::Pacing;
 use crate::net::peer::Peers;
 use crate::settings::{NodeId, Settings, SettingsError};
@@ -104,7 +104,7 @@ fn is_restored(progress: &Progress, log: &LogReader, id: NodeId) -> bool {
     is_alone && log.vote().is_none_or(|vote| vote.leader_id.term == 0)
 }
 
-/// Restores the state from disk: the snapshot, then the entries known to be committed.
+/// Opens the log and finds the members. The snapshot and the committed entries wait in the backlog.
 pub(crate) async fn build(
     settings: &Settings,
     machine: Arc<dyn StateMachine>,
@@ -124,6 +124,11 @@ pub(crate) async fn build(
 
     let log = directory.store.reader();
     let progress = Arc::new(Progress::new());
+    let backlog = Arc::new(if log.has_committed() {
+        Backlog::open()
+    } else {
+        Backlog::default()
+    });
     let links = Arc::new(LinkPool::default());
     let local = Arc::new(LocalMember {
         cluster: settings.cluster.clone(),
@@ -132,7 +137,12 @@ pub(crate) async fn build(
         process: settings.nonce,
         advertise: settings.advertise.clone(),
         heartbeat: settings.heartbeat,
-        elections: Arc::new(Elections::new(settings.id, timers, log.clone())),
+        elections: Arc::new(Elections::new(
+            settings.id,
+            timers,
+            log.clone(),
+            backlog.clone(),
+        )),
         formats: settings.formats,
         peer_formats: PeerFormats::default(),
         limits: settings.limits.clone(),
@@ -144,6 +154,8 @@ pub(crate) async fn build(
         lagging: LaggingMembers::default(),
         removed: watch::Sender::new(false),
         progress: progress.clone(),
+        backlog: backlog.clone(),
+        loading_peers: LoadingPeers::default(),
         membership_logged_at: AtomicU64::default(),
         second_leader: OnceLock::new(),
     });
@@ -157,7 +169,7 @@ pub(crate) async fn build(
         progress.clone(),
         counters.clone(),
     );
-    let applier = applier.with_log(log.clone());
+    let applier = applier.with_log(log.clone(), backlog);
 
     let peers = Peers::new(local.clone(), links.clone());
     let built = openraft::Raft::build(

@@ -1,5 +1,7 @@
 //! Status of a replica and its group.
 
+use std::fmt;
+
 use crate::disk::space::Space;
 use crate::settings::{Addresses, NodeId};
 
@@ -71,8 +73,35 @@ pub struct Member {
     /// Space left on the member, if it is short of space. The leader knows this of all members,
     /// others only of themselves.
     pub short: Option<Space>,
+    /// Whether the member loads its state: it counts for majorities, but can't serve or lead. The
+    /// leader knows this of all members, others only of themselves.
+    pub loading: bool,
     /// Index up to which the member's log is known to equal the leader's. Known to the leader only.
     pub matched: Option<u64>,
+}
+
+/// Progress of a load: first the snapshot, then the committed entries behind it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Loading {
+    /// Bytes of the snapshot that were read.
+    pub snapshot_read: u64,
+    /// Size of the snapshot; 0 if there is none.
+    pub snapshot_bytes: u64,
+    /// Entries behind the snapshot that were applied.
+    pub entries_applied: u64,
+    /// Committed entries behind the snapshot. The number grows while the cluster works.
+    pub entries: u64,
+}
+
+impl fmt::Display for Loading {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.snapshot_read < self.snapshot_bytes {
+            let percent = self.snapshot_read * 100 / self.snapshot_bytes;
+            write!(f, "{percent} % of the snapshot")
+        } else {
+            write!(f, "{} of {} entries", self.entries_applied, self.entries)
+        }
+    }
 }
 
 /// Status of a replica at one moment, which may be some milliseconds ago.

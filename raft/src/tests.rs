@@ -8,6 +8,8 @@ mod elections;
 #[cfg(feature = "simulation")]
 mod links;
 #[cfg(feature = "simulation")]
+mod loads;
+#[cfg(feature = "simulation")]
 mod outages;
 #[cfg(feature = "simulation")]
 mod safeguards;
@@ -27,7 +29,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use crate::entry::{LogId, TypeConfig, Vote};
-use crate::net::frame::{self, AppendAnswer, AppendMessage, Purpose};
+use crate::net::frame::{self, AppendMessage, FollowerAnswer, Purpose};
 use crate::net::link::{Destination, Link};
 use crate::{
     Addresses, ChangeError, Connect, FrozenState, NodeId, PREAMBLE, ProposeError, Raft, Settings,
@@ -279,7 +281,7 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
         .unwrap()
         .unwrap()
         .unwrap();
-    let late: AppendAnswer = frame::decode(&late).unwrap();
+    let late = frame::decode::<FollowerAnswer>(&late).unwrap().append;
     assert!(
         matches!(late.result, Err(AppendError::HigherVote(_))),
         "{:?}",
@@ -302,7 +304,9 @@ async fn ask(
     let frame = timeout(scaled(Duration::from_secs(2)), link.wire.next())
         .await
         .ok()?;
-    let answer: AppendAnswer = frame::decode(&frame?.unwrap()).unwrap();
+    let answer = frame::decode::<FollowerAnswer>(&frame?.unwrap())
+        .unwrap()
+        .append;
     assert_eq!(answer.number, number);
     Some(answer.result)
 }

@@ -1,7 +1,7 @@
 //! Reasons why a replica does not start, most of which lie in its data directory.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::identity::IdentityError;
 use crate::log::RecoveryError;
@@ -81,12 +81,27 @@ pub enum StartError {
     /// changed.
     #[error("{0}")]
     Seed(String),
-    /// openraft refused the stored state.
+    /// openraft or the application refused the stored state.
     #[error(
         "the stored state can't be restored: {0}. Keep the directory. If a later release has run on it, use that release; \
          otherwise start this node with an empty directory, or restore a backup if it is the only node"
     )]
     Restore(String),
+}
+
+impl StartError {
+    /// Error for a snapshot in `dir` that can't be read.
+    pub(crate) fn of_snapshot(dir: &Path, source: io::Error) -> StartError {
+        match source.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                StartError::Damaged(source.to_string())
+            }
+            _ => StartError::Io {
+                path: dir.to_owned(),
+                source,
+            },
+        }
+    }
 }
 
 impl From<IdentityError> for StartError {

@@ -86,16 +86,15 @@ pub(crate) fn open(
         id: identity.id,
         nonce: identity.nonce,
     };
-    let snapshots =
-        Snapshots::open(&snapshot_dir, space.clone()).map_err(|source| match source.kind() {
-            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
-                StartError::Damaged(source.to_string())
-            }
-            _ => StartError::Io {
-                path: snapshot_dir.clone(),
-                source,
-            },
-        })?;
+    let unreadable = |source| StartError::of_snapshot(&snapshot_dir, source);
+    let snapshots = Snapshots::open(&snapshot_dir, space.clone()).map_err(unreadable)?;
+    // A seed is removed only beside a sound snapshot.
+    if seed.is_some()
+        && let Some(snapshot) = snapshots.current()
+    {
+        snapshot.verify_stored().map_err(unreadable)?;
+    }
+
     let opened = log::open(LogOptions {
         data_dir: &settings.data_dir,
         engine: settings.engine,

@@ -32,7 +32,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::apply::OpenRaft;
+use crate::apply::{Backlog, OpenRaft};
 use crate::delays::RoundTrips;
 use crate::entry::{TypeConfig, Vote};
 use crate::leadership::leads;
@@ -59,6 +59,7 @@ pub(crate) struct Elections {
     id: NodeId,
     pub(crate) timers: Timers,
     log: LogReader,
+    backlog: Arc<Backlog>,
     pub(crate) round_trips: RoundTrips,
     may_stand: AtomicBool,
     /// Whether this member waits with the first election of a restored cluster.
@@ -101,11 +102,17 @@ struct ElectionTimeouts {
 }
 
 impl Elections {
-    pub(crate) fn new(id: NodeId, timers: Timers, log: LogReader) -> Elections {
+    pub(crate) fn new(
+        id: NodeId,
+        timers: Timers,
+        log: LogReader,
+        backlog: Arc<Backlog>,
+    ) -> Elections {
         Elections {
             id,
             timers,
             log,
+            backlog,
             round_trips: RoundTrips::default(),
             may_stand: AtomicBool::new(true),
             held: AtomicBool::new(false),
@@ -341,6 +348,9 @@ async fn stand_for_election(
             }
             sleep(elections.timers.heartbeat).await;
         }
+
+        // A leader without its state could answer nothing.
+        elections.backlog.emptied().await;
 
         let may_stand = elections.may_stand.load(Relaxed)
             && elections.is_cleared()

@@ -383,6 +383,22 @@ impl LogReader {
         self.shared.counters.flush.estimate()
     }
 
+    /// Whether any entry is known as committed.
+    pub(crate) fn has_committed(&self) -> bool {
+        self.shared.window().committed.is_some()
+    }
+
+    /// First entries of a range, as many as fit one append. Nothing if the first one is purged.
+    pub(crate) async fn first_entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let start = range.start;
+        let entries = self.read(range, self.shared.read_bytes_max).await?;
+        let first = entries.first().map(|first| first.log_id.index);
+        if first != Some(start) {
+            return Ok(Vec::new());
+        }
+        Ok(entries)
+    }
+
     /// Entries of a range that the log holds: all of them, or a first part with at least one entry
     /// and about `bytes_max` bytes.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -420,14 +436,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
         Ok(self.shared.window().vote)
     }
 
-    /// Returns nothing if `start` is purged, so that no later entry passes for that one.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let entries = self.read(start..end, self.shared.read_bytes_max).await?;
-        let first = entries.first().map(|first| first.log_id.index);
-        if first != Some(start) {
-            return Ok(Vec::new());
-        }
-        Ok(entries)
+        self.first_entries(start..end).await
     }
 
     /// Reads in steps, so that a long range is never in memory as a whole.

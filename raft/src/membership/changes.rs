@@ -346,13 +346,22 @@ impl Members {
     /// Hands leadership to the most up-to-date voter, for a planned stop. Returns whether this
     /// member does not lead any more.
     pub(crate) async fn hand_over(&self) -> bool {
-        let Ok(basis) = self.basis() else {
-            return true;
-        };
-        let Some(next) = self.best_successor(&basis) else {
-            return false;
-        };
-        self.transfer(next).await.is_ok()
+        // A voter that has just loaded its state says so only in its next answer.
+        let deadline = Deadline::after(self.silence_max());
+        loop {
+            let Ok(basis) = self.basis() else {
+                return true;
+            };
+            if let Some(next) = self.best_successor(&basis) {
+                return self.transfer(next).await.is_ok();
+            }
+
+            let is_any_loading = basis.members.voter_ids().any(|id| self.is_loading(id));
+            if !is_any_loading || deadline.has_passed() {
+                return false;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// As [`hand_over`](Self::hand_over), but only to a voter that has disk space. Returns whether
@@ -695,12 +704,17 @@ impl Members {
         last.saturating_sub(self.matched(id).unwrap_or(0))
     }
 
-    /// Whether the member follows, has nearly all entries, and has space for more.
+    fn is_loading(&self, id: NodeId) -> bool {
+        self.local.loading_peers.contains(id)
+    }
+
+    /// Whether the member follows, has its state and nearly all entries, and has space for more.
     pub(super) fn keeps_up(&self, id: NodeId) -> bool {
         let has_caught_up =
             self.matched(id).is_some() && self.lag(id) <= self.local.limits.promote_lag_max;
         self.follows_lately(id)
             && has_caught_up
+            && !self.is_loading(id)
             && self.local.disk_pressure.shortage_of(id).is_none()
     }
 
@@ -715,23 +729,26 @@ impl Members {
         }
     }
 
-    /// Waits up to `catch_up_within` until the member follows and lacks no more than `lag_max`
-    /// entries.
+    /// Waits up to `catch_up_within` until the member follows, has its state, and lacks no more than
+    /// `lag_max` entries.
     async fn await_catch_up(&self, id: NodeId, lag_max: u64) -> Result<(), ChangeError> {
         let began = Instant::now();
         let deadline = Deadline::since(began, self.local.limits.catch_up_within);
         loop {
             let follows = self.follows(id, began);
             let lag = self.lag(id);
-            if follows && lag <= lag_max {
+            let obstacle = if !follows {
+                ChangeError::Silent(id)
+            } else if lag > lag_max {
+                ChangeError::Behind { id, lag, lag_max }
+            } else if self.is_loading(id) {
+                ChangeError::Loading(id)
+            } else {
                 return Ok(());
-            }
+            };
+
             if deadline.has_passed() {
-                return Err(if follows {
-                    ChangeError::Behind { id, lag, lag_max }
-                } else {
-                    ChangeError::Silent(id)
-                });
+                return Err(obstacle);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -759,14 +776,15 @@ impl Members {
         }
     }
 
-    /// Best voter to take over: one that follows, preferably with disk space, and then the one that
-    /// lacks the fewest entries.
+    /// Best voter to take over: one that follows and has its state, preferably with disk space, and
+    /// then the one that lacks the fewest entries.
     fn best_successor(&self, basis: &ChangeBasis) -> Option<NodeId> {
         let lately = Instant::now().checked_sub(self.silence_max())?;
         let others = basis
             .voters()
             .into_iter()
-            .filter(|id| *id != self.local.id && self.follows(*id, lately));
+            .filter(|id| *id != self.local.id && self.follows(*id, lately))
+            .filter(|id| !self.is_loading(*id));
         others.min_by_key(|id| {
             let lacks_space = self.local.disk_pressure.shortage_of(*id).is_some();
             (lacks_space, self.lag(*id))

@@ -82,6 +82,9 @@ pub enum ChangeError {
         /// Number of entries that it may lack.
         lag_max: u64,
     },
+    /// The member loads its state. Not applied; a later attempt may succeed.
+    #[error("node {0} is still loading its state; repeat this when it is ready")]
+    Loading(NodeId),
     /// The member does not vote, so it can't lead. Not applied.
     #[error("node {0} is a learner, so it can't lead; promote it first")]
     NotVoter(NodeId),

@@ -101,7 +101,7 @@ impl OldCopyDetector {
     /// Judges this node by the membership of another one. A read may take `read_within`.
     pub(super) async fn judge(&self, other: &MembershipVersion, read_within: Duration) {
         // The index comes first, because it advances after the membership.
-        let applied = self.members.progress.index();
+        let applied = self.members.local.last_committed().index().unwrap_or(0);
         let own = self.members.local.membership_version();
         if self.bootstrap.standing() != Standing::Member {
             return;

@@ -43,11 +43,13 @@ pub const PREAMBLE: &[u8; 5] = b"SWBR\x01";
 /// Format of a hello. It is raised only if the fields that lead to a common version change.
 const HELLO_FORMAT: u8 = 2;
 /// Oldest and newest version of the messages after the greeting that this crate speaks.
-pub(crate) const SPEAKS: (u8, u8) = (1, 3);
+pub(crate) const SPEAKS: (u8, u8) = (1, 4);
 /// From this version on the acceptor's [`Formats`] follow its welcome.
 pub(crate) const SENDS_FORMATS: u8 = 2;
 /// From this version on both ends tell their [`MembershipVersion`].
 pub(crate) const SENDS_MEMBERSHIP: u8 = 3;
+/// From this version on a [`FollowerAnswer`] takes the place of each [`AppendAnswer`].
+pub(crate) const SENDS_LOADING: u8 = 4;
 
 pub(crate) type FramedStream = Framed<Box<dyn Stream>, LengthDelimitedCodec>;
 
@@ -60,6 +62,7 @@ impl Message for Formats {}
 impl Message for MembershipVersion {}
 impl Message for AppendMessage {}
 impl Message for AppendAnswer {}
+impl Message for FollowerAnswer {}
 impl Message for SnapshotHead {}
 impl Message for SnapshotAnswer {}
 impl<C: Call> Message for Request<C> {}
@@ -276,6 +279,34 @@ pub(crate) struct AppendAnswer {
     pub(crate) result: AppendResult<TypeConfig>,
 }
 
+/// An [`AppendAnswer`], and whether the acceptor loads its state.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FollowerAnswer {
+    pub(crate) append: AppendAnswer,
+    pub(crate) loading: bool,
+}
+
+impl FollowerAnswer {
+    /// Frame for a stream of this version.
+    pub(crate) fn encode(&self, version: u8) -> io::Result<Bytes> {
+        if version >= SENDS_LOADING {
+            encode(self)
+        } else {
+            encode(&self.append)
+        }
+    }
+}
+
+impl From<AppendAnswer> for FollowerAnswer {
+    /// Members of earlier releases answer only after their load.
+    fn from(append: AppendAnswer) -> FollowerAnswer {
+        FollowerAnswer {
+            append,
+            loading: false,
+        }
+    }
+}
+
 /// Request for `Vote`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum VoteMessage {
@@ -289,7 +320,7 @@ pub(crate) enum VoteMessage {
 pub(crate) enum VoteAnswer {
     Vote(#[serde(with = "layout")] VoteResponse<TypeConfig>),
     Transfer(#[serde(with = "layout")] TransferLeaderResponse<TypeConfig>),
-    /// The acceptor is stopping.
+    /// The acceptor is stopping, or can't take over because it loads its state.
     Stopped,
 }
 

@@ -101,6 +101,8 @@ impl LinkError {
 /// A connection after the greeting.
 pub(crate) struct Link {
     pub(crate) wire: FramedStream,
+    /// Version of the messages.
+    pub(super) version: u8,
     /// Number of the next request.
     pub(crate) next: u64,
     /// Start of the silence, while an answer is outstanding.
@@ -208,7 +210,9 @@ impl Link {
         let greeting = local.decoder.decode(Ok(greeting))?;
 
         let mut membership = None;
+        let mut spoken = frame::SPEAKS.0;
         if let Greeting::Welcome { version } = greeting {
+            spoken = version;
             let formats = if version >= frame::SENDS_FORMATS {
                 Some(local.decoder.next(&mut wire).await?)
             } else {
@@ -222,6 +226,7 @@ impl Link {
 
         let link = Link {
             wire,
+            version: spoken,
             next: 1,
             silent_since: None,
             membership,

@@ -1,8 +1,8 @@
 //! This member, as its connections need to know it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -10,10 +10,11 @@ use tokio::sync::watch;
 use super::address_book::AddressBook;
 use super::decoder::Decoder;
 use super::pacing::Pacing;
-use crate::apply::Progress;
+use crate::apply::{Backlog, Progress};
 use crate::compaction::LaggingMembers;
 use crate::disk::pressure::DiskPressure;
 use crate::elections::Elections;
+use crate::entry::LogId;
 use crate::membership_version::MembershipVersion;
 use crate::settings::{Addresses, Formats, Limits, NodeId};
 use crate::stream::Connect;
@@ -41,6 +42,8 @@ pub(crate) struct LocalMember {
     /// Whether another member said that this one was removed, which is final.
     pub(crate) removed: watch::Sender<bool>,
     pub(crate) progress: Arc<Progress>,
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) loading_peers: LoadingPeers,
     /// Index of the latest membership in the log.
     pub(crate) membership_logged_at: AtomicU64,
     /// See [`MembershipVersion::second_leader`].
@@ -58,6 +61,16 @@ impl LocalMember {
         }
     }
 
+    /// Whether this member loads its state.
+    pub(crate) fn is_loading(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Last entry that is applied, or that waits for the load.
+    pub(crate) fn last_committed(&self) -> Option<LogId> {
+        self.backlog.last().max(self.progress.last_applied())
+    }
+
     pub(crate) fn note_logged_membership(&self, index: Option<u64>) {
         self.membership_logged_at.store(index.unwrap_or(0), Relaxed);
     }
@@ -66,6 +79,30 @@ impl LocalMember {
     /// `heartbeats`.
     pub(crate) fn silence_of(&self, heartbeats: u32) -> Duration {
         self.heartbeat * heartbeats + self.elections.round_trips.farthest() * 2
+    }
+}
+
+/// Members that loaded their state at their last answer to this leader.
+#[derive(Default)]
+pub(crate) struct LoadingPeers(Mutex<BTreeSet<NodeId>>);
+
+impl LoadingPeers {
+    pub(super) fn record(&self, id: NodeId, is_loading: bool) {
+        if is_loading {
+            self.lock().insert(id);
+        } else {
+            self.lock().remove(&id);
+        }
+    }
+
+    pub(crate) fn contains(&self, id: NodeId) -> bool {
+        self.lock().contains(&id)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.0
+            .lock()
+            .expect("nothing panics while it holds the members")
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::{Sink, Stream, StreamExt, stream};
 use openraft::alias;
 use openraft::base::{BoxFuture, BoxStream};
@@ -24,7 +24,9 @@ use openraft::raft::{
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::frame::{self, AppendAnswer, AppendMessage, Purpose, VoteAnswer, VoteMessage};
+use super::frame::{
+    self, AppendAnswer, AppendMessage, FollowerAnswer, Purpose, VoteAnswer, VoteMessage,
+};
 use super::link::{Destination, Link, LinkError, LinkPool};
 use super::local_member::LocalMember;
 use super::transfer;
@@ -201,6 +203,13 @@ impl NetVote<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
+        // A snapshot may have arrived since this member was asked to take over.
+        if self.local.is_loading() {
+            return Err(RPCError::Unreachable(Unreachable::from_string(
+                "this member loads its state",
+            )));
+        }
+
         let within = self.local.limits.vote_within;
         let asked = rpc.vote;
         match self.call(VoteMessage::Vote(rpc), within).await? {
@@ -446,11 +455,16 @@ where
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AppendResult<TypeConfig>>> {
         loop {
             let frame = ready!(self.wire().poll_next(cx)).ok_or(io::ErrorKind::UnexpectedEof)?;
+            let FollowerAnswer { append, loading } = self.decode(frame)?;
             let AppendAnswer {
                 number,
                 short,
                 result: answer,
-            } = self.peer.local.decoder.decode(frame)?;
+            } = append;
+            self.peer
+                .local
+                .loading_peers
+                .record(self.peer.to.id, loading);
             self.peer.local.disk_pressure.record(self.peer.to.id, short);
 
             match self.outstanding.front() {
@@ -472,6 +486,18 @@ where
                 }
                 _ => {}
             }
+        }
+    }
+
+    fn decode(&self, frame: io::Result<BytesMut>) -> io::Result<FollowerAnswer> {
+        let link = self.link.as_ref().expect("checked before every poll");
+        let decoder = &self.peer.local.decoder;
+        if link.version >= frame::SENDS_LOADING {
+            decoder.decode(frame)
+        } else {
+            decoder
+                .decode::<AppendAnswer>(frame)
+                .map(FollowerAnswer::from)
         }
     }
 

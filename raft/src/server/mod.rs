@@ -1,6 +1,7 @@
 //! Accepting side of connections between members.
 
 mod heartbeats;
+mod missing_entries;
 mod safeguards;
 
 use std::collections::HashSet;
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::{SinkExt, Stream, StreamExt, stream};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse};
 use openraft::{LogIdOptionExt, alias};
 use switchboard_deadline::Deadline;
 use tokio::sync::{Semaphore, mpsc};
@@ -29,9 +30,9 @@ use crate::membership::discovery::Discovery;
 use crate::membership::old_copy::OldCopyDetector;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
-    self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting,
-    Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage, Refusal, Request, SnapshotAnswer,
-    SnapshotHead, VoteAnswer, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, Call, FollowerAnswer, FoundingMessage, FramedStream,
+    Greeting, Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage, Refusal, Request,
+    SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
 };
 use crate::net::local_member::LocalMember;
 use crate::net::transfer;
@@ -160,10 +161,10 @@ impl Server {
         // Until here the peer was unknown, and could send only small frames.
         frame::allow_large(&mut wire, &self.local.limits);
         match hello.purpose {
-            Purpose::Append => self.serve_appends(wire).await,
+            Purpose::Append => self.serve_appends(wire, version).await,
             Purpose::Heartbeat => {
                 Heartbeats::new(&self.raft, &self.log, &self.local)
-                    .serve(wire)
+                    .serve(wire, version)
                     .await
             }
             Purpose::Vote => self.serve_votes(wire, &hello).await,
@@ -279,7 +280,7 @@ impl Server {
         }
     }
 
-    async fn serve_appends(&self, wire: FramedStream) -> io::Result<()> {
+    async fn serve_appends(&self, wire: FramedStream, version: u8) -> io::Result<()> {
         let (mut sink, stream) = wire.split();
         // openraft answers in the order of the requests, so a queue pairs each answer with the
         // number of its request.
@@ -296,13 +297,9 @@ impl Server {
             let answer = answer.map_err(io::Error::other)?;
             let number = numbers.recv().await.ok_or(io::ErrorKind::UnexpectedEof)?;
             let is_refusal = answer.is_err();
-            let answer = AppendAnswer {
-                number,
-                short: self.local.disk_pressure.own_shortage(),
-                result: answer,
-            };
+            let answer = follower_answer(&self.local, number, answer);
 
-            let sent = sink.send(frame::encode(&answer)?);
+            let sent = sink.send(answer.encode(version)?);
             Deadline::after(self.local.limits.idle_max)
                 .limit(sent)
                 .await??;
@@ -330,11 +327,18 @@ impl Server {
                     self.raft.vote(request).await.map(VoteAnswer::Vote)
                 }
                 VoteMessage::PreVote(request) => {
+                    self.pass_missing_entries(from, request.last_log_id).await;
                     let mut answered = self.raft.pre_vote(request.clone()).await;
                     if let Ok(answer) = &mut answered {
                         self.local.elections.review(from, &request, answer);
                     }
                     answered.map(VoteAnswer::Vote)
+                }
+                // A leader of an earlier release does not know of the load. An election follows.
+                VoteMessage::Transfer(request)
+                    if *request.to_node_id() == self.local.id && self.local.is_loading() =>
+                {
+                    Ok(VoteAnswer::Stopped)
                 }
                 VoteMessage::Transfer(request) => {
                     let transferred = self.raft.handle_transfer_leader(request).await;
@@ -490,9 +494,25 @@ impl Server {
     }
 }
 
+fn follower_answer(
+    local: &LocalMember,
+    number: u64,
+    result: AppendResult<TypeConfig>,
+) -> FollowerAnswer {
+    let append = AppendAnswer {
+        number,
+        short: local.disk_pressure.own_shortage(),
+        result,
+    };
+    FollowerAnswer {
+        append,
+        loading: local.is_loading(),
+    }
+}
+
 /// Whether a leader lacks an applied entry. Only a deposed one may.
 fn is_from_other_history(local: &LocalMember, append: &AppendEntriesRequest<TypeConfig>) -> bool {
-    let applied = local.progress.last_applied();
+    let applied = local.last_committed();
     applied.is_some_and(|applied| safeguards::contradicts(append, applied))
         && !local.elections.is_superseded(append.vote)
 }

@@ -85,14 +85,23 @@ impl SnapshotFile {
 
     /// Restores the state into the machine. Returns the state's SHA-256. Blocks.
     pub(crate) fn restore(&self, machine: &dyn StateMachine) -> io::Result<[u8; 32]> {
-        let mut reader = self.reader()?;
+        self.restore_from(self.bytes(), machine)
+    }
+
+    /// As [`restore`](Self::restore), through a reader of the file's [`bytes`](Self::bytes).
+    pub(crate) fn restore_from(
+        &self,
+        bytes: impl io::Read,
+        machine: &dyn StateMachine,
+    ) -> io::Result<[u8; 32]> {
+        let mut reader = blocks(bytes)?;
         machine.restore(self.index(), &mut reader)?;
         reader.finish()
     }
 
     /// Copies the state as it was written, and checks it on the way. Blocks.
     pub(crate) fn copy_state(&self, to: &mut dyn Write) -> io::Result<()> {
-        let mut reader = self.reader()?;
+        let mut reader = blocks(self.bytes())?;
         io::copy(&mut reader, to)?;
         reader.finish()?;
         Ok(())
@@ -100,17 +109,26 @@ impl SnapshotFile {
 
     /// Checks every block. Blocks.
     pub(crate) fn verify(&self) -> io::Result<()> {
-        self.reader()?.verify()
+        blocks(self.bytes())?.verify()
     }
 
-    fn reader(&self) -> io::Result<BlockReader<BufReader<PositionedReader>>> {
-        let from = PositionedReader {
+    /// As [`verify`](Self::verify), with the path in the error.
+    pub(crate) fn verify_stored(&self) -> io::Result<()> {
+        self.verify().map_err(|e| with_path(&self.path, &e))
+    }
+
+    /// Reader of the whole file.
+    pub(crate) fn bytes(&self) -> impl io::Read + use<> {
+        PositionedReader {
             file: self.file.clone(),
             at: 0,
-        };
-        let (reader, _head) = BlockReader::new(BufReader::with_capacity(BUFFER_BYTES, from))?;
-        Ok(reader)
+        }
     }
+}
+
+fn blocks<R: io::Read>(file: R) -> io::Result<BlockReader<BufReader<R>>> {
+    let (reader, _head) = BlockReader::new(BufReader::with_capacity(BUFFER_BYTES, file))?;
+    Ok(reader)
 }
 
 /// Reader of a shared file that does not move the file's position.
@@ -148,8 +166,8 @@ pub(crate) struct IncomingSnapshot {
 impl Snapshots {
     /// Opens the directory, which must exist: removes leftovers, and finds the newest snapshot.
     ///
-    /// Only the newest one counts, because the log behind an older one is purged. Every block of it
-    /// is checked, so that damage can be told from an application that can't read its own state.
+    /// Only the newest one counts, because the log behind an older one is purged. Its blocks are
+    /// checked when they are read.
     pub(crate) fn open(dir: &Path, space: Arc<SpaceMonitor>) -> io::Result<Snapshots> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir(dir)? {
@@ -169,11 +187,6 @@ impl Snapshots {
         }
 
         let current = newest.map(|path| open_file(&path)).transpose()?;
-        if let Some(snapshot) = &current {
-            snapshot
-                .verify()
-                .map_err(|e| with_path(&snapshot.path, &e))?;
-        }
         Ok(Snapshots {
             dir: dir.to_owned(),
             space,

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::LastValue;
 use super::links::{Dialer, Links};
 use crate::simulation::{self, Disk};
-use crate::{Addresses, LogEngine, NodeId, Raft, Settings};
+use crate::{Addresses, LogEngine, NodeId, Raft, Settings, StateMachine};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -85,14 +85,21 @@ impl SimulatedCluster {
 
     /// Starts a replica that answers at the address of its id.
     pub(super) async fn launch(&self, settings: Settings) -> Raft {
+        self.launch_with(settings, Arc::new(LastValue::default()))
+            .await
+    }
+
+    pub(super) async fn launch_with(
+        &self,
+        settings: Settings,
+        machine: Arc<dyn StateMachine>,
+    ) -> Raft {
         let id = settings.id;
         let dialer = Arc::new(Dialer {
             links: self.links.clone(),
             from: id,
         });
-        let raft = Raft::start(settings, Arc::new(LastValue::default()), dialer)
-            .await
-            .unwrap();
+        let raft = Raft::start(settings, machine, dialer).await.unwrap();
         self.links.nodes.lock().unwrap().insert(id, raft.clone());
         raft
     }

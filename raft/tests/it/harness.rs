@@ -307,6 +307,10 @@ impl Cluster {
             from: id,
         });
         let raft = Raft::start(settings, machine.clone(), dialer).await?;
+        tokio::select! {
+            () = raft.loaded() => {}
+            _ = raft.stopped() => {}
+        }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let place = listener.local_addr().unwrap();
         self.network.places.lock().unwrap().insert(name(id), place);

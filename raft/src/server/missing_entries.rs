@@ -1,0 +1,117 @@
+//! Entries of a dead leader, passed from a loading member to a candidate that lacks them.
+//!
+//! A member votes for no candidate with a shorter log, and does not stand itself during its load. If
+//! the leader's last entries reached only this member, the group could stay without a leader until
+//! the load ends. So the member sends these entries on, and the candidate wins its next attempt.
+//!
+//! *Why it is safe.* A log that ends with an entry of some leader is a prefix of that leader's log.
+//! The appends carry the vote of that leader and no commit, so they equal delayed messages of the
+//! leader itself, and nobody counts their answers. Only a later leader changes that prefix, and the
+//! sender refuses an append once this member has a later vote.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::network::{NetStreamAppend, RPCOption, RaftNetworkFactory};
+use openraft::raft::AppendEntriesRequest;
+use tracing::{debug, info};
+
+use super::Server;
+use crate::elections;
+use crate::entry::{LogId, TypeConfig, Vote};
+use crate::net::peer::{Peer, Peers};
+use crate::settings::NodeId;
+
+impl Server {
+    /// Completes the log of a candidate, which ends at `theirs`, if this member can't lead instead.
+    pub(super) async fn pass_missing_entries(&self, candidate: NodeId, theirs: Option<LogId>) {
+        if !self.local.is_loading() || !self.local.elections.is_cleared() {
+            return;
+        }
+
+        let own = self.raft.data_metrics().borrow_watched().last_log;
+        let Some((theirs, own)) = theirs.zip(own) else {
+            return;
+        };
+        // A restarted leader must not get its own vote back, or it would go on in its former term.
+        if theirs >= own || own.leader_id.node_id == candidate {
+            return;
+        }
+        if !elections::has_silent_leader(&self.raft, &self.local.elections).await {
+            return;
+        }
+
+        match self.send_entries(candidate, theirs, own).await {
+            Ok(()) => info!(
+                candidate,
+                "passed the last entries of the former leader to a candidate"
+            ),
+            Err(error) => debug!(candidate, %error, "a candidate did not get its missing entries"),
+        }
+    }
+
+    /// Sends the entries after `previous`, up to `last`.
+    async fn send_entries(&self, to: NodeId, mut previous: LogId, last: LogId) -> io::Result<()> {
+        let common = self
+            .log
+            .first_entries(previous.index..previous.index + 1)
+            .await?;
+        if common.first().is_none_or(|entry| entry.log_id != previous) {
+            return Err(io::Error::other(
+                "its log ends with an entry that this member lacks",
+            ));
+        }
+
+        let mut peer = self.peer(to).await.ok_or(io::ErrorKind::NotFound)?;
+        let vote = Vote {
+            leader_id: last.leader_id,
+            committed: true,
+        };
+        while previous.index < last.index {
+            let entries = self
+                .log
+                .first_entries(previous.index + 1..last.index + 1)
+                .await?;
+            let end = entries.last().ok_or(io::ErrorKind::NotFound)?.log_id;
+
+            let append = AppendEntriesRequest {
+                vote,
+                prev_log_id: Some(previous),
+                entries,
+                leader_commit: None,
+            };
+            self.send_append(&mut peer, append).await?;
+            previous = end;
+        }
+        Ok(())
+    }
+
+    async fn peer(&self, id: NodeId) -> Option<Peer> {
+        let members = self
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        let mut peers = Peers::new(self.local.clone(), Arc::default());
+        Some(peers.new_client(id, members.get_node(&id)?).await)
+    }
+
+    async fn send_append(
+        &self,
+        peer: &mut Peer,
+        append: AppendEntriesRequest<TypeConfig>,
+    ) -> io::Result<()> {
+        let option = RPCOption::new(self.local.limits.answer_within);
+        let answers = peer.stream_append(stream::iter([append]), option).await;
+
+        let answer = answers.map_err(io::Error::other)?.next().await;
+        match answer.ok_or(io::ErrorKind::UnexpectedEof)? {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(refusal)) => Err(io::Error::other(refusal.to_string())),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+}
