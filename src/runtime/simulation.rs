@@ -36,6 +36,9 @@ pub trait World: Debug + Send + Sync {
     /// Number of serials that a gateway has used when it starts, as if it had run for long.
     fn used_serials(&self) -> u64;
 
+    /// Duration of the load of a state that the running node begins now.
+    fn load_time(&self) -> Duration;
+
     /// Reports that the running node has applied an entry. Every node must report the same entry
     /// for a revision.
     fn applied(&self, revision: u64, entry: &Entry);

@@ -50,6 +50,10 @@ impl World for SimulatedSystem {
         self.used_serials
     }
 
+    fn load_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     fn applied(&self, revision: u64, entry: &Entry) {
         self.book.applied(here().host, revision, entry);
     }

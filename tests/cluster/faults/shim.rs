@@ -12,6 +12,8 @@
 //! write eio                     write, writev, pwrite and pwritev fail
 //! write enospc in snapshots     the same, for files whose path contains the word
 //! write torn                    half of the data is written, then the process ends
+//! pread hold in .snapshot       pread waits until the rule is gone; read is not affected
+//! pread slow 50 64              each pread takes 50 ms longer and returns at most 64 bytes
 //! space 1000000                 statvfs and fstatvfs report this number of free bytes
 //! clock -3600                   the wall clock is one hour behind; other clocks are correct
 //! drift 1.1                     the monotonic clock runs 1.1 times as fast, without a jump
@@ -29,12 +31,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
+use std::thread::sleep;
+use std::time::Duration;
 
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 const RTLD_NEXT: *mut c_void = -1isize as *mut c_void;
 /// Exit code of a process killed by SIGKILL.
 const GONE: c_int = 137;
+/// Interval in which a held call reads the rules again.
+const HOLD_INTERVAL: Duration = Duration::from_millis(10);
 
 unsafe extern "C" {
     fn dlsym(handle: *mut c_void, name: *const c_char) -> *mut c_void;
@@ -64,6 +70,8 @@ enum Fault {
     Fails(c_int),
     Delay { milliseconds: u64, chance: f64 },
     Torn,
+    Hold,
+    Slow { delay: Duration, bytes: usize },
     Space(u64),
     Clock(i64),
     Drift(f64),
@@ -84,6 +92,11 @@ impl Rule {
             "eio" => Fault::Fails(EIO),
             "enospc" => Fault::Fails(ENOSPC),
             "torn" => Fault::Torn,
+            "hold" => Fault::Hold,
+            "slow" => Fault::Slow {
+                delay: Duration::from_millis(words.next()?.parse().ok()?),
+                bytes: words.next()?.parse().ok()?,
+            },
             "delay" => {
                 let milliseconds = words.next()?.parse().ok()?;
                 Fault::Delay {
@@ -225,7 +238,7 @@ fn allowed(call: &str, fd: c_int) -> Result<bool, ()> {
             Ok(true)
         }
         Some(Fault::Torn) => Ok(false),
-        Some(Fault::Space(_) | Fault::Clock(_) | Fault::Drift(_)) | None => Ok(true),
+        _ => Ok(true),
     }
 }
 
@@ -316,6 +329,43 @@ writes! {
     pwrite64(data: *const c_void, length: usize, offset: i64) half_of_bytes c"pwrite64";
     pwritev(data: *const IoVec, length: c_int, offset: i64) half_of_vectors c"pwritev";
     pwritev64(data: *const IoVec, length: c_int, offset: i64) half_of_vectors c"pwritev64";
+}
+
+/// Waits as the rules demand of a `pread`. Returns the number of bytes that the call may read.
+fn throttle(fd: c_int, length: usize) -> usize {
+    loop {
+        match control().and_then(|control| control.fault("pread", || path_of(fd))) {
+            Some(Fault::Hold) => sleep(HOLD_INTERVAL),
+            Some(Fault::Slow { delay, bytes }) => {
+                sleep(delay);
+                return length.min(bytes);
+            }
+            _ => return length,
+        }
+    }
+}
+
+macro_rules! reads {
+    ($($name:ident $symbol:literal;)*) => {$(
+        /// # Safety
+        /// As the function of the C library.
+        #[unsafe(no_mangle)]
+        pub unsafe extern "C" fn $name(fd: c_int, into: *mut c_void, length: usize, offset: i64) -> isize {
+            static REAL: OnceLock<usize> = OnceLock::new();
+            let length = throttle(fd, length);
+            // SAFETY: the symbol has this type, and no more is read than was asked for.
+            unsafe {
+                let real: extern "C" fn(c_int, *mut c_void, usize, i64) -> isize =
+                    std::mem::transmute(real(&REAL, $symbol));
+                real(fd, into, length, offset)
+            }
+        }
+    )*};
+}
+
+reads! {
+    pread c"pread";
+    pread64 c"pread64";
 }
 
 /// Replaces the free space in a result, if a rule matches.
