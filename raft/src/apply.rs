@@ -1,9 +1,9 @@
 //! State machine that openraft drives: passes committed entries on to the application.
 //!
-//! openraft would stop storing entries and votes while a large state is restored. So a snapshot, and
-//! the entries behind it, only go to the `backlog` here, and the `loader` brings the application up
-//! to them. openraft then counts more as applied than the application has. [`Progress`] has the
-//! true position, and reads and leadership rely on that one alone.
+//! openraft would stop storing entries and votes while a large state is restored. So a snapshot,
+//! and the entries behind it, only go to the `backlog` here, and the `loader` brings the
+//! application up to them. openraft then counts more as applied than the application has.
+//! [`Progress`] has the true position, and reads and leadership rely on that one alone.
 
 mod backlog;
 mod builder;

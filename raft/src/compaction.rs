@@ -2,9 +2,9 @@
 //! members.
 //!
 //! A restart loads the snapshot and replays the log behind it. So a snapshot is taken before that
-//! replay costs as much as the load. The entries before the former snapshot are purged then: a member
-//! that lacks them gets its state sooner from a snapshot. The number of entries and the size of the
-//! log have limits, too.
+//! replay costs as much as the load. The entries before the former snapshot are purged then: a
+//! member that lacks them gets its state sooner from a snapshot. The number of entries and the size
+//! of the log have limits, too.
 //!
 //! openraft purges what a snapshot covers, except for `entries_kept_after_snapshot` and for what it
 //! is just streaming to a member. So a member that answers gets the log, however slow it is. This
@@ -185,8 +185,8 @@ impl Compaction {
             let is_due = new_entries >= thresholds.entries && bytes >= thresholds.snapshot_min;
             let is_costly = machine.replay_cost() >= thresholds.replay_cost;
             let outcome = if large && snapshot > purge_target {
-                // A few large entries weigh as much as many small ones, so none of them are kept behind
-                // the snapshot.
+                // A few large entries weigh as much as many small ones, so none of them are kept
+                // behind the snapshot.
                 purge_target = snapshot;
                 raft.trigger().purge_log(snapshot).await
             } else if is_costly {

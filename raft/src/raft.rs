@@ -379,7 +379,8 @@ impl Raft {
         self.inner.local.backlog.loading()
     }
 
-    /// Waits until no load runs. Never returns if the replica has [`stopped`](Raft::stopped) before.
+    /// Waits until no load runs. Never returns if the replica has [`stopped`](Raft::stopped)
+    /// before.
     pub async fn loaded(&self) {
         self.inner.local.backlog.emptied().await;
     }

@@ -388,6 +388,13 @@ impl LogReader {
         self.shared.window().committed.is_some()
     }
 
+    /// Id of the entry with this index, if the log holds it or has purged it last.
+    pub(crate) async fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+        let entries = self.first_entries(index..index + 1).await?;
+        let purged = self.shared.window().purged.filter(|id| id.index == index);
+        Ok(entries.first().map(|entry| entry.log_id).or(purged))
+    }
+
     /// First entries of a range, as many as fit one append. Nothing if the first one is purged.
     pub(crate) async fn first_entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let start = range.start;

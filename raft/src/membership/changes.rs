@@ -729,8 +729,8 @@ impl Members {
         }
     }
 
-    /// Waits up to `catch_up_within` until the member follows, has its state, and lacks no more than
-    /// `lag_max` entries.
+    /// Waits up to `catch_up_within` until the member follows, has its state, and lacks no more
+    /// than `lag_max` entries.
     async fn await_catch_up(&self, id: NodeId, lag_max: u64) -> Result<(), ChangeError> {
         let began = Instant::now();
         let deadline = Deadline::since(began, self.local.limits.catch_up_within);

@@ -172,8 +172,8 @@ impl Peer {
     }
 
     /// Makes a leader or a candidate step down for a later vote that names this member. Members
-    /// before 0.3.0 invent one when a transfer is slow, and openraft would take it and go on. A vote
-    /// for nobody in that term elects no member, so it is safe.
+    /// before 0.3.0 invent one when a transfer is slow, and openraft would take it and go on. A
+    /// vote for nobody in that term elects no member, so it is safe.
     fn disown(&self, vote: &mut Vote) {
         if !vote.committed && vote.leader_id.node_id == self.local.id {
             vote.leader_id.node_id = NOBODY;

@@ -1,8 +1,9 @@
 //! Entries of a dead leader, passed from a loading member to a candidate that lacks them.
 //!
-//! A member votes for no candidate with a shorter log, and does not stand itself during its load. If
-//! the leader's last entries reached only this member, the group could stay without a leader until
-//! the load ends. So the member sends these entries on, and the candidate wins its next attempt.
+//! A member votes for no candidate with a shorter log, and does not stand itself during its load.
+//! If the leader's last entries reached only this member, the group could stay without a leader
+//! until the load ends. So the member sends these entries on, and the candidate wins its next
+//! attempt.
 //!
 //! *Why it is safe.* A log that ends with an entry of some leader is a prefix of that leader's log.
 //! The appends carry the vote of that leader and no commit, so they equal delayed messages of the
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::network::{NetStreamAppend, RPCOption, RaftNetworkFactory};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tracing::{debug, info};
 
 use super::Server;
@@ -52,40 +53,50 @@ impl Server {
         }
     }
 
-    /// Sends the entries after `previous`, up to `last`.
-    async fn send_entries(&self, to: NodeId, mut previous: LogId, last: LogId) -> io::Result<()> {
-        let common = self
-            .log
-            .first_entries(previous.index..previous.index + 1)
-            .await?;
-        if common.first().is_none_or(|entry| entry.log_id != previous) {
-            return Err(io::Error::other(
-                "its log ends with an entry that this member lacks",
-            ));
+    /// Makes a log that ends at `theirs` equal to this one up to `last`.
+    async fn send_entries(&self, to: NodeId, theirs: LogId, last: LogId) -> io::Result<()> {
+        let mut peer = self.peer(to).await.ok_or(io::ErrorKind::NotFound)?;
+        let mut common = theirs.index.min(last.index.saturating_sub(1));
+        let mut step_back = 1;
+
+        while common < last.index {
+            let append = self.append_after(common, last).await?;
+            let count = append.entries.len() as u64;
+            match self.send_append(&mut peer, append).await? {
+                Ok(_) => common += count,
+                // The candidate has entries of an earlier leader that were never committed.
+                Err(AppendError::Conflict { .. }) if common > 0 => {
+                    common = common.saturating_sub(step_back);
+                    step_back = step_back.saturating_mul(2);
+                }
+                Err(refusal) => return Err(io::Error::other(refusal.to_string())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Append of the entries after `index`, as the leader of `last` would send it.
+    async fn append_after(
+        &self,
+        index: u64,
+        last: LogId,
+    ) -> io::Result<AppendEntriesRequest<TypeConfig>> {
+        let prev_log_id = self.log.id_at(index).await?;
+        let entries = self.log.first_entries(index + 1..last.index + 1).await?;
+        if prev_log_id.is_none() || entries.is_empty() {
+            return Err(io::Error::other("it needs a snapshot"));
         }
 
-        let mut peer = self.peer(to).await.ok_or(io::ErrorKind::NotFound)?;
         let vote = Vote {
             leader_id: last.leader_id,
             committed: true,
         };
-        while previous.index < last.index {
-            let entries = self
-                .log
-                .first_entries(previous.index + 1..last.index + 1)
-                .await?;
-            let end = entries.last().ok_or(io::ErrorKind::NotFound)?.log_id;
-
-            let append = AppendEntriesRequest {
-                vote,
-                prev_log_id: Some(previous),
-                entries,
-                leader_commit: None,
-            };
-            self.send_append(&mut peer, append).await?;
-            previous = end;
-        }
-        Ok(())
+        Ok(AppendEntriesRequest {
+            vote,
+            prev_log_id,
+            entries,
+            leader_commit: None,
+        })
     }
 
     async fn peer(&self, id: NodeId) -> Option<Peer> {
@@ -103,15 +114,13 @@ impl Server {
         &self,
         peer: &mut Peer,
         append: AppendEntriesRequest<TypeConfig>,
-    ) -> io::Result<()> {
+    ) -> io::Result<AppendResult<TypeConfig>> {
         let option = RPCOption::new(self.local.limits.answer_within);
         let answers = peer.stream_append(stream::iter([append]), option).await;
 
         let answer = answers.map_err(io::Error::other)?.next().await;
-        match answer.ok_or(io::ErrorKind::UnexpectedEof)? {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(refusal)) => Err(io::Error::other(refusal.to_string())),
-            Err(error) => Err(io::Error::other(error)),
-        }
+        answer
+            .ok_or(io::ErrorKind::UnexpectedEof)?
+            .map_err(io::Error::other)
     }
 }

@@ -41,8 +41,8 @@ pub(super) fn contradicts(append: &AppendEntriesRequest<TypeConfig>, applied: Lo
 }
 
 /// Lets a request override the lease of this member's leader only if a leader of the same term
-/// began the transfer. The message tells only that term, and openraft compares whole votes. A delayed
-/// request from an earlier transfer would depose a working leader.
+/// began the transfer. The message tells only that term, and openraft compares whole votes. A
+/// delayed request from an earlier transfer would depose a working leader.
 pub(super) fn without_late_transfer(
     mut request: VoteRequest<TypeConfig>,
     own: Option<Vote>,

@@ -201,6 +201,28 @@ async fn a_candidate_gets_the_entries_that_only_a_loading_member_has() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loading_member_replaces_the_uncommitted_entries_of_a_candidate() {
+    let mut world = SimulatedCluster::with_snapshots().await;
+    world.stop(2).await;
+    world.stop(3).await;
+    for _ in 0..3 {
+        let proposal = world.nodes[&1].propose(Bytes::from("never committed"));
+        assert!(timeout(SECOND / 100, proposal).await.is_err());
+    }
+    world.stop(1).await;
+
+    world.start_one(3).await;
+    world.restart_slowly(2).await;
+    world.write("acknowledged").await;
+    world.stop(3).await;
+
+    let machine = world.restart_with(1, LargeState::default()).await;
+    assert_eq!(world.leader().await.0, 1);
+    assert_eq!(machine.value(), b"acknowledged");
+    assert!(world.nodes[&2].loading().is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn after_a_restart_of_all_the_first_loaded_member_leads() {
     let mut world = SimulatedCluster::with_snapshots().await;
     let term = world.term();

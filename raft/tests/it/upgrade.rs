@@ -105,13 +105,9 @@ async fn an_entry_that_cannot_be_read_ends_the_member_at_that_entry() {
     );
     assert!(unreadable.await.unwrap().is_err());
     assert_eq!(raft.applied(), last.index, "nothing was applied after it");
-    // The member does not start again either, because the entry is still there.
+    // The member ends after its next start, too, because the entry is still there.
     cluster.stop(1).await;
-    let refused = cluster.start_with(cluster.settings(1)).await;
-    assert!(
-        refused
-            .as_ref()
-            .is_err_and(|e| e.to_string().contains("can't be read")),
-        "{refused:?}"
-    );
+    cluster.start(1).await;
+    let why = cluster.raft(1).stopped().await.to_string();
+    assert!(why.contains("can't be read"), "{why}");
 }
