@@ -374,7 +374,7 @@ pub enum DeliveryFailure {
     /// A session stream, or the link to its carrier, has broken. The process may have the message.
     /// Senders of 0.4.0 read this as `NoAnswer`.
     StreamLost,
-    /// A message for a process is in its session stream, and is lost only with that stream. Senders
+    /// The message is in a session stream, and needs a notice only if that stream is lost. Senders
     /// of 0.4.0 read this as `NoAnswer`.
     StreamLate,
     /// The gateway may have written the message.

@@ -26,7 +26,12 @@ const WRITTEN: &[u8] = br#""written""#;
 
 /// Messages that have entered a stream, or were refused by it.
 #[derive(Debug, Default)]
-pub struct EnteredDeliveries(Batch<Result<SentFrame, NoResult>>);
+pub struct EnteredDeliveries {
+    frames: Batch<Result<SentFrame, NoResult>>,
+    /// Whether the process itself tells the clients that it passes by. One of 0.4.0 may rely on a
+    /// notice after each late push.
+    reports_skips: bool,
+}
 
 impl EnteredDeliveries {
     /// Waits for one result for each delivery. Those that met no stream were not sent.
@@ -35,8 +40,10 @@ impl EnteredDeliveries {
         deliveries: &[Delivery],
         on_early: OnEarlyResults<'_>,
     ) -> Batch<DeliveryResult> {
-        let frames = self.0.into_iter().enumerate();
-        let pending = frames.map(|(index, sent)| result_of_frame(sent, &deliveries[index]));
+        let reports_skips = self.reports_skips;
+        let frames = self.frames.into_iter().enumerate();
+        let pending = frames
+            .map(move |(index, sent)| result_of_frame(sent, &deliveries[index], reports_skips));
 
         let mut results = early_results::collect(pending, Deadline::after(LINGER), on_early).await;
         results.resize(deliveries.len(), DeliveryFailure::NotSent.into());
@@ -44,7 +51,11 @@ impl EnteredDeliveries {
     }
 }
 
-async fn result_of_frame(sent: Result<SentFrame, NoResult>, delivery: &Delivery) -> DeliveryResult {
+async fn result_of_frame(
+    sent: Result<SentFrame, NoResult>,
+    delivery: &Delivery,
+    reports_skips: bool,
+) -> DeliveryResult {
     let result = match sent {
         Ok(frame) => frame.result().await,
         Err(refusal) => Err(refusal),
@@ -58,7 +69,9 @@ async fn result_of_frame(sent: Result<SentFrame, NoResult>, delivery: &Delivery)
         }),
         Err(NoResult::Closed) => DeliveryFailure::NotSent.into(),
         Err(NoResult::Full | NoResult::Stalled) => DeliveryFailure::Busy.into(),
-        Err(NoResult::Late) if is_for_process(delivery) => DeliveryFailure::StreamLate.into(),
+        Err(NoResult::Late) if reports_skips || is_for_process(delivery) => {
+            DeliveryFailure::StreamLate.into()
+        }
         Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
         Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
     }
@@ -124,7 +137,10 @@ impl CarriedStream {
             request.payload = message.data.binary();
             self.send(&request)
         };
-        EnteredDeliveries(deliveries.iter().map(send).collect())
+        EnteredDeliveries {
+            frames: deliveries.iter().map(send).collect(),
+            reports_skips: self.has_kinds,
+        }
     }
 
     pub(super) async fn call(&self, call: &Call) -> CallOutcome {

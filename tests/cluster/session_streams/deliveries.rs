@@ -334,16 +334,38 @@ async fn a_process_that_asks_gets_the_kind_of_each_delivery_and_no_disguise() {
     let _kick = cluster.begin(&api, "/v1/users/bob/disconnect", kick);
     let release = json!({ "kind": "release", "connection": bob, "code": 4500, "reason": "bye" });
     assert_eq!(stream.take().await, release);
+}
 
-    // The push itself, its response and the notice come in any order.
-    let unanswered = json!({ "user": "ann", "data": 1, "timeout_ms": 1 });
-    stream.begin("push", unanswered).await;
-    let body = loop {
-        let body = stream.next_frame().await["body"].take();
-        if body["kind"] == "missed" {
-            break body;
-        }
-    };
-    let notice = json!({ "kind": "missed", "connections": [ann], "topics": [], "all": false });
-    assert_eq!(body, notice);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_kinds_a_late_push_to_a_client_is_missed_only_if_its_stream_ends() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut sender = Stream::start(&cluster, "gw-1", "sender").await;
+    let mut staying = subscriber_with_kinds(&cluster, "staying").await;
+    let moving = subscriber_with_kinds(&cluster, "moving").await;
+
+    // The stall of both receivers ends these pushes.
+    for mut push in [json!({ "topic": "room" }), json!({ "user": "staying" })] {
+        push["data"] = json!(1);
+        push["timeout_ms"] = json!(LONG_MS);
+        sender.request("push", push).await;
+    }
+
+    assert_eq!(staying.take().await["kind"], "topic");
+    assert_eq!(staying.take().await["kind"], "connections");
+    let nobody = json!({ "kind": "missed", "connections": [], "topics": [], "all": false });
+    assert_eq!(staying.take().await, nobody);
+
+    let mut next = moving.moved(&cluster, "gw-1", ("moving", 2)).await;
+    drop(moving);
+    assert_eq!(next.take().await["missed"]["topics"][0], "room");
+}
+
+/// Process with one user of the same name, and with the topic `room`.
+async fn subscriber_with_kinds(cluster: &Cluster, name: &str) -> Stream {
+    let mut stream = Stream::open(cluster, "gw-1").await;
+    stream.options = json!({ "kinds": true });
+
+    let mut stream = stream.attached(name, 1, None).await;
+    stream.register(&[name], &["room"]).await;
+    stream
 }
