@@ -1,5 +1,6 @@
 /** Writes of pushes to the sockets of a process: once, and within the time of the push. */
 import { setMaxListeners } from 'node:events';
+import { boundedJson, depthError } from './bun.js';
 import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 
 /**
@@ -78,6 +79,13 @@ export class Deliveries {
    * @returns {Receipt[] | Promise<Receipt[]>}
    */
   write({ kind, id, keyed, ack, timeout_ms = TIMEOUT_MS }, message, targets) {
+    // A message to the process need not become JSON again.
+    const error = kind === 'session' ? undefined : depthError(message.data);
+    if (error) {
+      this.#report(error);
+      return targets.map((target) => ('status' in target ? target : RECEIPTS.gone));
+    }
+
     // A process that sends without waiting would not learn that it has used a key twice.
     const isUnchecked = ack === 'none' && kind === 'session';
     const fingerprint = keyed ? (isUnchecked ? 1 : fingerprintOf(message)) : undefined;
@@ -171,7 +179,7 @@ function receiptOf(isWritten) {
 function acknowledged(reply) {
   try {
     // Such a reply would spoil the receipts of all other clients.
-    JSON.stringify(reply);
+    boundedJson(reply);
     return { status: 'acked', reply };
   } catch {
     return { status: 'acked', reply_error: 'invalid' };

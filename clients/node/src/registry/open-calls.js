@@ -1,5 +1,6 @@
 /** Calls that a custom gateway has passed to its sockets, and that wait for their answers. */
 import { HandlerError } from '../errors.js';
+import { boundedJson, depthError } from './bun.js';
 import { withTrace } from './trace.js';
 
 /** Maximum open calls of one socket, as in the gateways of Switchboard. */
@@ -106,6 +107,9 @@ export class OpenCalls {
    */
   async #answer(client, call, signal) {
     try {
+      const error = depthError(call.data);
+      if (error) throw error;
+
       return answered({ reply: (await client.answerCall?.(call, signal)) ?? null });
     } catch (error) {
       if (error instanceof HandlerError) {
@@ -124,7 +128,7 @@ export class OpenCalls {
  */
 function answered(answer) {
   try {
-    JSON.stringify(answer);
+    boundedJson(answer);
     return { status: 'answered', ...answer };
   } catch (error) {
     return { status: 'answered', error: { code: 'invalid', message: `the answer has no JSON form: ${error}` } };

@@ -7,6 +7,7 @@ import { backoff } from '../cluster.js';
 import { json } from '../encoding.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
+import { loadWebSocket } from './bun.js';
 import { setLoopTimeout } from './loop-timeout.js';
 import { answerQuery } from './queries.js';
 import { RETRY_MS } from './session.js';
@@ -236,7 +237,7 @@ export class StreamLink {
    */
   async #attach(endpoint, { lookup }) {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
-    const { default: WebSocket } = await import('ws');
+    const WebSocket = await loadWebSocket();
     if (!this.#needsCarrier) return;
 
     const options = { ...this.#options, lookup };
