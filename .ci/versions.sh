@@ -48,24 +48,20 @@ test_node() {
     with_cluster clients/node/test/with-cluster network.js
 }
 
-# Without `awkward-payloads`: Bun's JSON.stringify blocks a server too long for 30,000 levels.
 test_bun() {
     use_node
     use_bun
     # The comparison needs methods that the oldest Socket.IO lacks.
     use_npm "socket.io@$(end=newest version socket.io)"
     equals_redis socket.io mixed
-    conformance "'$SERVER_RUNTIME' '$copies/clients/node/test/conformance-server.js'"
-
-    # The WebSocket of the oldest Bun ignores `lookup`, and so the name that these tests make up.
-    [[ $end == newest ]] || return 0
+    conformance "'$SERVER_RUNTIME' '$copies/clients/node/test/conformance-server.js'" awkward-payloads
     with_cluster env --chdir "$copies/clients/node/test" "$SERVER_RUNTIME" test --timeout 300000 ./network.js
 }
 
 test_socket_io() {
     use_node
     use_npm "socket.io@$(version socket.io)"
-    with_cluster clients/node/test/with-cluster socket-io-lifecycle.js
+    with_cluster clients/node/test/with-cluster socket-io-{lifecycle,joins}.js
     [[ $end == oldest ]] || equals_redis socket.io mixed
 }
 

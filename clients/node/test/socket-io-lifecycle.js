@@ -5,9 +5,13 @@ import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
+import { Server } from 'socket.io';
 import { Emitter, createAdapter } from 'switchboard-service/socket.io';
 import { SETTINGS, adapterOf, connect, listen, openReadyServer, openRelay, openServer } from './socket-io-testbed.js';
-import { LIMIT, eventually, service } from './testbed.js';
+import { LIMIT, PATIENCE_MS, eventually, service } from './testbed.js';
+
+const HAS_BROADCAST_ACKS = 'broadcastWithAck' in new Server().sockets.adapter;
 
 /**
  * @param {string} user
@@ -69,6 +73,55 @@ test('handlers of disconnect ask and emit during and after the close, and the pr
   await witness.got([['during', 1], ['closed'], ['after', 1]]);
 });
 
+test('a close waits for a gateway that is slow with the last emit', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  const { io } = await openReadyServer(t, { apis: relay.url });
+
+  relay.dropsAnswers = true;
+  io.emit('last');
+  const closed = io.close();
+  await sleep(2500);
+  assert.notEqual(adapterOf(io).status().state, 'closed');
+
+  relay.dropsAnswers = false;
+  relay.cut();
+  await closed;
+});
+
+test('a question that outlasts the close gets its answer', { ...LIMIT, skip: !HAS_BROADCAST_ACKS }, async (t) => {
+  const home = await openReadyServer(t);
+  const { socket } = await connect(t, home.url);
+  const asked = new Promise((resolve) => socket.on('question', resolve));
+  const { io } = await openReadyServer(t, { requestsTimeout: 100 });
+
+  const answers = new Promise((resolve) => {
+    io.timeout(PATIENCE_MS).emit('question', (/** @type {unknown[]} */ ...result) => resolve(result));
+  });
+  const answer = await asked;
+  await io.close();
+  assert.notEqual(adapterOf(io).status().state, 'closed');
+
+  answer(7);
+  assert.deepEqual(await answers, [null, [7]]);
+  await eventually(async () => {
+    const result = await service.pushToSession(`${adapterOf(io).registry.session}`, { data: 1 });
+    assert.equal(result.outcome, 'offline');
+  });
+});
+
+test('the flush of an emitter waits for no later message', LIMIT, async (t) => {
+  const emitter = new Emitter({ apis: SETTINGS.apis, onError() {} });
+  t.after(() => emitter.close());
+
+  emitter.emit('earlier');
+  const flushed = emitter.flush();
+  await nextTurn();
+  emitter.emit('later');
+
+  await flushed;
+  assert.equal(emitter.status().queuedMessages, 1);
+});
+
 test('a server that listens again after its close takes part again', LIMIT, async (t) => {
   const sender = await openReadyServer(t);
   const { io } = await openReadyServer(t);
@@ -120,27 +173,6 @@ test('the last packets precede the close of a connection', LIMIT, async (t) => {
 
   const client = await connect(t, url);
   await client.got([['bye']]);
-});
-
-test('a join without an answer stops no packets, and the other servers learn of it', LIMIT, async (t) => {
-  const relay = await openRelay(t);
-  const onMissed = (/** @type {import('socket.io').Socket} */ socket) => socket.emit('missed');
-  const { io, url } = await openReadyServer(t, { apis: relay.url, joinWaitMs: undefined, onMissed });
-  const client = await connect(t, url);
-  const [socket] = io.sockets.sockets.values();
-  assert.ok(socket);
-
-  relay.dropsAnswers = true;
-  const room = `t:${randomUUID()}`;
-  const written = once(socket.conn, 'packetCreate').then(() => 'written');
-  const joined = Promise.resolve(socket.join(room)).then(() => 'joined');
-  socket.emit('local');
-  assert.equal(await Promise.race([written, joined]), 'written');
-  await eventually(() => assert.ok(relay.frames.some(({ body }) => body?.data?.[0]?.joining?.includes(room))));
-
-  relay.dropsAnswers = false;
-  relay.cut();
-  await eventually(() => assert.deepEqual(client.events.slice(0, 2), [['local'], ['missed']]));
 });
 
 test('an adapter reports its readiness, its queue, and the loss of the cluster', LIMIT, async (t) => {

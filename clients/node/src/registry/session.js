@@ -50,6 +50,8 @@ export class Session {
   id;
   /** Revision of the latest response. */
   revision = 0;
+  /** Number of the batches that have got their results. */
+  settledBatches = 0;
   draining = false;
   /** Whether requests have had no results for `OUTAGE_MS`. */
   isOutage = false;
@@ -413,6 +415,7 @@ export class Session {
   #apply({ results, error, granted }, { ops, pending }) {
     if (!error) {
       this.#endOutage();
+      this.settledBatches++;
       this.#inFlight = [];
       for (const [index, operation] of ops.entries()) {
         if ('serial' in operation) this.#settle(operation.serial, results[index] ?? {});

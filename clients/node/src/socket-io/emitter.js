@@ -127,13 +127,15 @@ export class EmitterOperator {
 
   /** Waits until the servers have all messages so far, or their loss is reported. */
   async flush() {
-    await this.#sender.outbox.idle();
+    await this.#sender.outbox.flush();
     this.#sender.outbox.reportLosses();
   }
 
   /** Flushes, and closes the connections to the cluster. */
   async close() {
-    await this.flush();
+    do await this.flush();
+    while (!this.#sender.outbox.isIdle);
+
     this.#sender.cluster.close();
   }
 

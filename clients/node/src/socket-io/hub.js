@@ -4,6 +4,7 @@ import { SwitchboardError } from '../errors.js';
 import { Registry, internalsOf } from '../registry/registry.js';
 import { EncodedPush } from '../registry/stream-pushes.js';
 import { Agreement } from './agreement.js';
+import { JoinWaits } from './join-waits.js';
 import { EVENT, encode, isPatterns, restore } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Reassembly } from './parts.js';
@@ -27,9 +28,6 @@ const REQUESTS_TIMEOUT_MS = 5000;
 /** Longest wait of the first sockets for the agreement on patterns. */
 const AGREEMENT_MS = 500;
 
-/** Default for the longest wait of a client's packets for its join. */
-const JOIN_WAIT_MS = 200;
-
 /** Most unconfirmed topics that a message names. */
 const JOINING_MAX = 32;
 
@@ -42,8 +40,6 @@ const JOINING_MAX = 32;
  */
 
 export class Hub {
-  /** Slow joins that are about to be announced. @type {Set<string>} */
-  #toAnnounce = new Set();
   /** @type {Map<string, Namespace>} */
   #namespaces = new Map();
   #address = newAddress();
@@ -69,13 +65,13 @@ export class Hub {
     this.user = user;
     this.onMissed = onMissed;
     this.requestsTimeout = requestsTimeout;
-    this.joinWaitMs = joinWaitMs ?? JOIN_WAIT_MS;
     this.routes = new Routes(targeted);
 
     this.#registrySettings = { ...ofRegistry, onMessage: this.#receive.bind(this) };
     this.registry = new Registry(this.#registrySettings);
     this.internals = internalsOf(this.registry);
     this.#carrier = { registry: this.registry, ...this.internals };
+    this.joinWaits = new JoinWaits(this.internals.session, (topics) => this.#announce(topics), joinWaitMs);
 
     const send = this.#transmit.bind(this);
     const isUp = () => !this.isClosed && this.internals.session.isFullyGranted;
@@ -122,7 +118,7 @@ export class Hub {
       timeoutMs: this.requestsTimeout,
       reopen: () => this.#reopen(),
     });
-    return this.#shutdown.done;
+    return this.#shutdown.completed();
   }
 
   /**
@@ -160,23 +156,6 @@ export class Hub {
     if (others > 0) this.routes.joining.set(topic, others);
     else this.routes.joining.delete(topic);
     return isJoined;
-  }
-
-  /**
-   * Asks all servers for a detour, because the directory is slow with these topics.
-   * @param {Iterable<string>} topics
-   */
-  announce(topics) {
-    const wasEmpty = this.#toAnnounce.size === 0;
-    for (const topic of topics) {
-      if (this.routes.joining.has(topic)) this.#toAnnounce.add(topic);
-    }
-    if (!wasEmpty || this.#toAnnounce.size === 0) return;
-
-    setImmediate(() => {
-      this.#outbox.add([BASE], encode({ kind: 'joining', joining: [this.#address, ...this.#toAnnounce] }), ignore);
-      this.#toAnnounce.clear();
-    });
   }
 
   /**
@@ -280,6 +259,15 @@ export class Hub {
   /** @param {() => void} [missed] */
   #holder(missed = ignore, internals = this.internals) {
     return internals.addAnonymous('holder', { push: () => false, close() {}, missed });
+  }
+
+  /**
+   * Asks all servers for a detour, because the directory is slow with these topics.
+   * @param {Iterable<string>} topics
+   */
+  #announce(topics) {
+    const message = encode({ kind: 'joining', joining: [this.#address, ...topics] });
+    return new Promise((resolve) => this.#outbox.add([BASE], message, resolve));
   }
 
   /**

@@ -1,5 +1,4 @@
 /** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
-import { setLoopTimeout } from '../registry/loop-timeout.js';
 import { hold, writesOf } from './hold.js';
 import { JOIN_WITHIN_MS, roomOf, textOf } from './routes.js';
 
@@ -28,8 +27,12 @@ export class Member {
   #topics = new Map();
   /** Ends of the holds of joins in flight. @type {Set<() => void> | undefined} */
   #holds;
-  /** Joins while the handlers of `connection` run. @type {Promise<boolean>[] | undefined} */
-  #firstJoins;
+  /**
+   * Holds that begin while the handlers of `connection` run. They need no limit if the client has
+   * no other socket, and a limit would give `onMissed` to a crowd that connects at once.
+   * @type {{ releases: Promise<void>[], isOnlySocket: boolean } | undefined}
+   */
+  #opening;
   /** Pushes and calls that came between the grant and the connection. @type {(() => void)[]} */
   #early = [];
   /**
@@ -68,7 +71,7 @@ export class Member {
     }
 
     const registration = this.#registration;
-    await this.join(socket.rooms);
+    await Promise.all(this.#subscribe(socket.rooms).values());
     if (registration && !(await registry.mayServe(registration))) {
       return refusal(this.#closing?.reason ?? 'closed', registration.owner?.url);
     }
@@ -91,14 +94,7 @@ export class Member {
     if (closing) queueMicrotask(() => this.close(closing.code, closing.reason));
     if (this.#hub.routes.patterns.length === 0) return;
 
-    // The packet that confirms the connection precedes the handlers, and must wait for their joins.
-    this.#firstJoins = [];
-    const joins = new Promise((resolve) => setImmediate(resolve)).then(() => {
-      const first = this.#firstJoins ?? [];
-      this.#firstJoins = undefined;
-      return Promise.all(first).then(() => []);
-    });
-    this.#holdUntil(joins);
+    if (!this.#opening) this.#holdConfirmation();
 
     // The rooms or the ID may have changed during the admission.
     const { rooms } = this.#socket;
@@ -124,22 +120,8 @@ export class Member {
   join(rooms) {
     if (this.#hasEnded) return undefined;
 
-    const hub = this.#hub;
-    /** @type {Promise<boolean>[]} */
-    const joins = [];
-    for (const room of rooms) {
-      const topic = hub.routes.topicOf(this.#socket.nsp.name, room);
-      if (topic === undefined) continue;
-
-      this.#topics.set(room, topic);
-      this.#registration ??= hub.internals.addAnonymous('guest', this);
-      const entry = hub.internals.session.sockets.get(this.#registration.serial);
-      if (entry && hub.internals.session.topics.isJoined(topic)) hub.internals.session.join(entry, topic);
-      else joins.push(hub.join(this.#registration, topic));
-    }
-
-    this.#firstJoins?.push(...joins);
-    return joins.length > 0 ? this.#holdUntil(Promise.all(joins)) : undefined;
+    const joins = this.#subscribe(rooms);
+    return joins.size > 0 ? this.#holdUntil(joins) : undefined;
   }
 
   /** @param {Room} room */
@@ -240,47 +222,78 @@ export class Member {
     return new Promise((resolve) => this.#early.push(resolve));
   }
 
-  /** @param {Promise<boolean[]>} joins */
-  async #holdUntil(joins) {
-    const release = hold(this.#socket.conn);
-    const began = performance.now();
-    this.#holds ??= new Set();
-    this.#holds.add(release);
+  /**
+   * @param {Iterable<Room>} rooms
+   * @returns {Map<string, Promise<boolean>>} joins that need the directory, by topic
+   */
+  #subscribe(rooms) {
+    const hub = this.#hub;
+    const joins = new Map();
+    for (const room of rooms) {
+      const topic = hub.routes.topicOf(this.#socket.nsp.name, room);
+      if (topic === undefined) continue;
 
-    const wasConnected = this.#socket.connected;
-    const endLimit = wasConnected && !this.#firstJoins ? this.#limitHold(release) : undefined;
-    const results = await joins;
-    const hasWrittenEarly = endLimit?.();
-    this.#holds.delete(release);
-    release();
-
-    const isLate = hasWrittenEarly || performance.now() - began > JOIN_WITHIN_MS;
-    if (wasConnected && isLate && results.includes(true)) this.missed();
+      this.#topics.set(room, topic);
+      this.#registration ??= hub.internals.addAnonymous('guest', this);
+      const entry = hub.internals.session.sockets.get(this.#registration.serial);
+      if (entry && hub.internals.session.topics.isJoined(topic)) hub.internals.session.join(entry, topic);
+      else joins.set(topic, hub.join(this.#registration, topic));
+    }
+    return joins;
   }
 
-  /**
-   * Releases the packets of a connected client after `joinWaitMs`. The other servers learn of the
-   * join before that, but an emitter does not.
-   * @param {() => void} release
-   * @returns {() => boolean} ends the limit, and tells whether a packet has overtaken the join
-   */
-  #limitHold(release) {
+  /** The packet that confirms the connection precedes the handlers, and waits for their joins. */
+  async #holdConfirmation() {
+    const release = this.#hold();
+    const isOnlySocket = /** @type {any} */ (this.#socket.client).sockets.size === 0;
+    const opening = { releases: [], isOnlySocket };
+
+    this.#opening = opening;
+    await new Promise((resolve) => setImmediate(resolve));
+    this.#opening = undefined;
+
+    await Promise.all(opening.releases);
+    release();
+  }
+
+  /** @param {Map<string, Promise<boolean>>} joins */
+  async #holdUntil(joins) {
+    const { joinWaits, internals } = this.#hub;
     const { conn } = this.#socket;
-    const halfMs = this.#hub.joinWaitMs / 2;
+    const began = performance.now();
+
     let writesAtRelease = Infinity;
-
-    let cancel = setLoopTimeout(halfMs, () => {
-      this.#hub.announce(this.#topics.values());
-      cancel = setLoopTimeout(halfMs, () => {
-        writesAtRelease = writesOf(conn);
-        release();
-      });
-    });
-
-    return () => {
-      cancel();
-      return writesOf(conn) > writesAtRelease;
+    const release = this.#hold();
+    const releaseEarly = () => {
+      writesAtRelease = Math.min(writesAtRelease, writesOf(conn));
+      release();
     };
+    const isLimited = !this.#opening?.isOnlySocket || joinWaits.isClusterDown;
+    const cancelLimit = isLimited ? joinWaits.limit([...joins.keys()], releaseEarly) : undefined;
+
+    const results = await Promise.all(joins.values());
+    const isLate = writesOf(conn) > writesAtRelease || performance.now() - began > JOIN_WITHIN_MS;
+    cancelLimit?.();
+    release();
+
+    // In an outage the join is still open, and the session tells the socket at its confirmation.
+    if (isLate && results.includes(true) && !internals.session.isOutage) this.missed();
+  }
+
+  /** Holds the packets for the client until a call of the result, or the end of the socket. */
+  #hold() {
+    const open = hold(this.#socket.conn);
+    let onRelease = () => {};
+    this.#opening?.releases.push(new Promise((resolve) => (onRelease = resolve)));
+
+    const release = () => {
+      this.#holds?.delete(release);
+      open();
+      onRelease();
+    };
+    this.#holds ??= new Set();
+    this.#holds.add(release);
+    return release;
   }
 
   /**

@@ -30,6 +30,7 @@ const TRANSIENT = ['unavailable', 'unknown'];
  * @property {string | Buffer[]} content messages with commas between them, or records
  * @property {number} bytes
  * @property {number} messages number of those whose loss nobody else reports
+ * @property {number} serial
  * @property {number} since
  * @property {OnReceipt | undefined} onReceipt
  * @property {OutgoingBatch | undefined} next link of the queue
@@ -69,8 +70,12 @@ export class Outbox {
   #queue = new PushQueue({ bytes: WAITING_BYTES_MAX });
   #isDue = false;
   #isPaused;
-  /** @type {(() => void)[]} */
-  #onIdle = [];
+  #serial = 0;
+  /**
+   * Waits for the batches up to a serial, of which `open` have no result.
+   * @type {Set<{ serial: number, open: number, resolve: () => void }>}
+   */
+  #flushes = new Set();
   /**
    * Losses since the last report.
    * @type {{ messages: number, error: SwitchboardError } | undefined}
@@ -137,13 +142,17 @@ export class Outbox {
     this.#pump();
   }
 
+  get isIdle() {
+    return this.#queue.isIdle;
+  }
+
   /**
-   * Waits until every message has its result.
+   * Waits until the messages so far have their results.
    * @returns {Promise<void>}
    */
-  idle() {
-    if (this.#queue.isIdle) return Promise.resolve();
-    return new Promise((resolve) => this.#onIdle.push(resolve));
+  flush() {
+    if (this.isIdle) return Promise.resolve();
+    return new Promise((resolve) => this.#flushes.add({ ...this.#openBatches(), resolve }));
   }
 
   /**
@@ -207,6 +216,7 @@ export class Outbox {
       content: typeof encoded === 'string' ? encoded : [encoded],
       bytes: bytes + OVERHEAD,
       messages: onReceipt ? 0 : 1,
+      serial: ++this.#serial,
       since: performance.now(),
       onReceipt,
       next: undefined,
@@ -265,9 +275,6 @@ export class Outbox {
 
   /** @type {Settle} */
   #settle = (batch, result) => {
-    this.#queue.complete(batch);
-    this.#uncount(batch);
-
     if ('error' in result) {
       this.#fail(batch, result.error);
       this.drop(performance.now() - DEADLINE_MS.push, result.error);
@@ -279,10 +286,9 @@ export class Outbox {
       this.#sendNotice();
     }
 
+    this.#queue.complete(batch);
+    this.#uncount(batch);
     this.#pump();
-    if (this.#queue.isIdle) {
-      for (const resolve of this.#onIdle.splice(0)) resolve();
-    }
   };
 
   /**
@@ -297,10 +303,22 @@ export class Outbox {
     onReceipt?.(error, []);
   }
 
+  #openBatches() {
+    return { serial: this.#serial, open: this.#queue.length + this.#queue.inFlight };
+  }
+
   /** @param {OutgoingBatch} batch */
-  #uncount({ messages, bytes, onReceipt }) {
+  #uncount({ messages, bytes, serial, onReceipt }) {
     this.#counts.queuedMessages -= onReceipt ? messages + 1 : messages;
     this.#counts.queuedMessageBytes -= bytes;
+
+    for (const flush of this.#flushes) {
+      if (serial <= flush.serial) flush.open--;
+      if (flush.open > 0) continue;
+
+      this.#flushes.delete(flush);
+      flush.resolve();
+    }
   }
 
   /**
@@ -327,6 +345,9 @@ export class Outbox {
     this.#enqueue(topics, notice, Buffer.byteLength(notice), (error) => {
       if (error && TRANSIENT.includes(error.code)) this.#scheduleNotice(topics);
     });
+
+    // A process may stop right after its flush, and the receivers need this notice.
+    for (const flush of this.#flushes) Object.assign(flush, this.#openBatches());
   }
 }
 

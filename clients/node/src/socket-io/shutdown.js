@@ -12,7 +12,7 @@ import { SwitchboardError } from '../errors.js';
  * @import { Questions } from './questions.js'
  */
 
-/** Time for the last messages of a session. */
+/** Time for the last messages of a session. A slow cluster gets the time for answers. */
 const FLUSH_WITHIN_MS = 2000;
 
 /** Time after the close in which a message opens a session. A periodic emit would never stop. */
@@ -27,8 +27,10 @@ const LATE_MESSAGES_MS = 30_000;
  */
 
 export class Shutdown {
-  /** End of the latest session. */
-  done;
+  /** End of the latest session, or of the wait for its questions. */
+  #done;
+  /** End of a session that has outlasted that wait. @type {Promise<void> | undefined} */
+  #overtime;
   #parts;
   #hasSession = true;
   #reopensUntil;
@@ -40,7 +42,13 @@ export class Shutdown {
   constructor(registry, parts) {
     this.#parts = parts;
     this.#reopensUntil = performance.now() + parts.timeoutMs + LATE_MESSAGES_MS;
-    this.done = this.#finish(registry);
+    this.#done = this.#finish(registry);
+  }
+
+  /** Waits for the messages so far, and for the end of the session unless a question needs it. */
+  async completed() {
+    await this.#done;
+    if (this.#overtime) await within(this.#parts.timeoutMs, this.#parts.outbox.flush());
   }
 
   /** Provides a session for the next message of the outbox. */
@@ -49,7 +57,8 @@ export class Shutdown {
 
     this.#hasSession = true;
     this.#parts.outbox.pause();
-    this.done = this.done.then(async () => {
+    this.#done = this.#done.then(async () => {
+      await this.#overtime;
       const { registry, ready } = this.#parts.reopen();
       await within(this.#parts.timeoutMs, ready);
       await this.#finish(registry);
@@ -59,16 +68,44 @@ export class Shutdown {
   /** @param {Registry} registry */
   async #finish(registry) {
     const { outbox, questions, timeoutMs } = this.#parts;
-    const deadline = performance.now() + timeoutMs;
     outbox.resume();
+    await this.#drain(registry, performance.now() + timeoutMs);
+    if (questions.isIdle || !registry.status().healthy) return this.#end(registry);
 
-    // A handler that gets an answer may ask again.
+    // These answers need this session, but `io.close` waits no longer.
+    this.#overtime = this.#drain(registry, this.#reopensUntil).then(() => this.#end(registry));
+  }
+
+  /**
+   * @param {Registry} registry
+   * @param {number} deadline
+   */
+  async #drain(registry, deadline) {
+    const { outbox, questions } = this.#parts;
+
+    // A handler that gets an answer may ask again, or emit.
     do {
       await within(deadline - performance.now(), questions.idle());
-      await within(FLUSH_WITHIN_MS, outbox.idle());
-      await nextTurn();
+      await this.#flush();
+      if (registry.status().healthy) await within(deadline - performance.now(), outbox.flush());
     } while (!questions.isIdle && performance.now() < deadline);
+  }
 
+  /** Waits for a pause between the messages, which a periodic emit may never leave. */
+  async #flush() {
+    const { outbox } = this.#parts;
+    const deadline = performance.now() + FLUSH_WITHIN_MS;
+    do {
+      await within(deadline - performance.now(), outbox.flush());
+      await nextTurn();
+    } while (!outbox.isIdle && performance.now() < deadline);
+  }
+
+  /** @param {Registry} registry */
+  async #end(registry) {
+    const { outbox } = this.#parts;
+    // This sends the messages of the current tick.
+    outbox.resume();
     outbox.drop(Infinity, closedError());
     this.#hasSession = false;
     await registry.close();
