@@ -7,6 +7,9 @@ import { CLOSE } from './control.js';
 
 const SHORT_MS = '300';
 
+/** Pause between the pings of a client, and the delay on its socket that shows a stall. */
+const PROBE = { pauseMs: 20, stallMs: Number(SHORT_MS) / 3 };
+
 /** Messages that exceed the buffers of a socket, and stay below the write queue of a library. */
 const FILL = { data: 'x'.repeat(60_000), count: 300 };
 
@@ -24,11 +27,16 @@ export const DUTIES = new Map([
 async function ping(example) {
   await example.run({ PING_MS: SHORT_MS });
 
-  // On a stalled machine a pong comes too late, and another client takes over.
+  // After a measured stall, a pong may have come too late, and another client takes over.
   const visitor = await eventually('a client that answers outlives 3 pings', async () => {
-    const candidate = await example.connect();
+    let delays = { longestMs: 0 };
+    const candidate = await example.connect((opening) => (delays = measureDelays(opening)));
     await eventually('a client gets 4 pings', () => candidate.pings >= 4 || candidate.closeCode);
-    return candidate.pings >= 4 && candidate;
+    if (candidate.closeCode === undefined) return candidate;
+
+    const mayBeStall = candidate.pings === 0 || delays.longestMs >= PROBE.stallMs;
+    assert(mayBeStall, `a client that answers at once is closed with ${candidate.closeCode} after ${candidate.pings} pings`);
+    return false;
   });
 
   visitor.socket.pause();
@@ -72,6 +80,38 @@ async function sigterm(example) {
   assert([GOING_AWAY, CLOSE.restart].includes(code), `SIGTERM closes a socket with ${code}`);
 
   await eventually('the server ends its session', () => carrier.hasSeenEnd);
+}
+
+/**
+ * Measures how late the server's pings are, and its answers to pings of the client. Those pings
+ * share the way of the client's pongs, so they meet each stall of either side.
+ * @param {Visitor} visitor
+ */
+function measureDelays({ socket }) {
+  const delays = { longestMs: 0 };
+  const note = (/** @type {number} */ ms) => (delays.longestMs = Math.max(delays.longestMs, ms));
+
+  let answeredAt = performance.now();
+  const onAnswer = () => {
+    note(performance.now() - answeredAt);
+    answeredAt = performance.now();
+    setTimeout(() => socket.ping(), PROBE.pauseMs);
+  };
+  socket.on('open', onAnswer).on('pong', onAnswer).on('close', onAnswer);
+
+  /** @type {number[]} */
+  const ticks = [];
+  const onTick = () => {
+    const previous = ticks.at(-1);
+    ticks.push(performance.now());
+    if (previous === undefined) return;
+
+    // The delay of the first ping shows only in a short interval after it.
+    const excessMs = performance.now() - previous - Number(SHORT_MS);
+    note(ticks.length === 2 ? Math.abs(excessMs) : excessMs);
+  };
+  socket.on('ping', onTick).on('close', onTick);
+  return delays;
 }
 
 /**

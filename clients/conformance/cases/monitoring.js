@@ -17,6 +17,9 @@ const FLOOD = { pushes: 64, data: 'x'.repeat(33_000) };
 /** Counters of a registry that has nothing to do. */
 const IDLE = { pendingChanges: 0, queuedPushes: 0, queuedPushBytes: 0, queuedWrites: 0 };
 
+/** Time after which a library gives up its first attempt to open a stream, less a margin. */
+const ATTEMPT_MS = 900;
+
 const CONNECTED = { state: 'connected', healthy: true };
 
 const isPositive = (/** @type {number} */ count) => count > 0;
@@ -47,14 +50,20 @@ export async function status(trial) {
   await assertRegained(client);
   await statusBecomes(client, { ...IDLE, reconnects: isPositive, droppedWrites: 0 });
 
-  // On a stalled machine the first attempt can fail, which is a loss.
+  // After a measured stall, the first attempt may have failed, which is a loss.
   await eventually('a stream is replaced without an event', async () => {
+    const began = performance.now();
     const before = await assertRegained(client);
     testbed.relay.cut();
     testbed.relay.mend();
     const hasGrown = (/** @type {number} */ count) => count > before.reconnects;
     const after = await statusBecomes(client, { ...CONNECTED, ...IDLE, reconnects: hasGrown });
-    return after.events.length === before.events.length;
+    if (after.events.length === before.events.length) return true;
+
+    const tookMs = Math.round(performance.now() - began);
+    assert(tookMs >= ATTEMPT_MS || trial.hasStalled, `a stream that is replaced in ${tookMs} ms counts as a lost cluster`);
+    trial.notes.push(`a stall has made a loss of a replacement that took ${tookMs} ms`);
+    return false;
   });
   await service.lists(client.user, [client]);
 }

@@ -85,10 +85,14 @@ export class Example {
     return new Visitor(user, `${url}?user=${user}&room=${user}`, []);
   }
 
-  /** Opens sockets until one is registered. */
-  connect() {
+  /**
+   * Opens sockets until one is registered.
+   * @param {(visitor: Visitor) => void} [prepare] runs before each handshake
+   */
+  connect(prepare) {
     return eventually('the server takes a client', async () => {
       const visitor = this.open();
+      prepare?.(visitor);
       await eventually('a client is registered or closed', async () => {
         const [connection] = await this.service.connections(visitor.user);
         visitor.gateway = connection?.gateway ?? '';

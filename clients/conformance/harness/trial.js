@@ -45,6 +45,11 @@ export class Trial {
     this.#probe();
   }
 
+  /** Whether a read of this trial has shown a stall of the cluster. */
+  get hasStalled() {
+    return this.#slowestReadMs >= PROBE.stallMs;
+  }
+
   /** @param {string} stem */
   name(stem) {
     return `${stem}-${++names}`;
@@ -119,7 +124,7 @@ export class Trial {
    */
   async stallBehind(error) {
     if (error instanceof Stall) return error;
-    if (this.#slowestReadMs < PROBE.stallMs) return undefined;
+    if (!this.hasStalled) return undefined;
     /** @type {{ gateways: { epoch: number }[] }} */
     const { gateways } = await this.service.get('/v1/gateways').catch(() => ({ gateways: [] }));
     const sessions = gateways.map(({ epoch }) => `s-${epoch}`);

@@ -4,6 +4,7 @@ import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { LEASE_MS, eventually } from '../../harness/time.js';
+import { StallMeter } from './stall-meter.js';
 import { Traffic, connect } from './traffic.js';
 
 /**
@@ -106,7 +107,7 @@ async function startBehindBalancer(fleet) {
 
 /**
  * Messages that are only late cause no notice. A stall of the machine can turn a block into a real
- * failure, so the case needs one quiet block.
+ * failure, so a block with a measured stall is repeated.
  * @param {Fleet} fleet
  */
 async function shortBlock(fleet) {
@@ -114,15 +115,34 @@ async function shortBlock(fleet) {
   const [, server] = fleet.servers;
   const notices = () => traffic.members.reduce((sum, { peer }) => sum + peer.missed, 0);
 
-  await eventually('a short block causes no notice', async () => {
-    const before = notices();
+  // A repeated join is a round trip to its server. The lanes pause too long to measure that.
+  const room = fleet.name('probe');
+  const probes = await Promise.all(fleet.servers.map((one) => connect(fleet, one)));
+  const askServers = () => Promise.all(probes.map(({ peer }) => peer.join(room)));
+  await askServers();
+
+  const meter = new StallMeter(fleet);
+  const flow = () => Promise.all([traffic.flows(), flowFor(NOTICE_MS, () => meter.probe(askServers))]);
+  const block = async () => {
     await server.process.freeze();
     traffic.step();
     await sleep(SHORT_MS);
     server.process.signal('SIGCONT');
+  };
 
-    await flowFor(NOTICE_MS, () => traffic.flows());
-    return notices() === before;
+  await traffic.listed();
+  await eventually('a short block causes no notice', async () => {
+    meter.reset();
+    // The notices of earlier stalls arrive meanwhile.
+    await flow();
+    const before = notices();
+
+    await meter.time(block, SHORT_MS);
+    await flow();
+    if (notices() === before) return true;
+
+    assert(meter.hasStalled, `a block of ${SHORT_MS} ms causes ${notices() - before} notices, and nothing else has stalled`);
+    return false;
   });
   await traffic.finish('receiver');
 }
