@@ -383,6 +383,11 @@ impl StateMachine for ReplicatedDirectory {
         self.needs_commit_mark.swap(false, Ordering::Relaxed)
     }
 
+    #[cfg(feature = "simulation")]
+    fn load_time(&self) -> Duration {
+        switchboard_runtime::simulation::world().map_or(Duration::ZERO, |world| world.load_time())
+    }
+
     fn applied(&self, index: Revision) {
         {
             let mut directory = self.write();

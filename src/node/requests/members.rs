@@ -92,7 +92,9 @@ impl Requests {
             ChangeError::Stopped => return Err(Failure::NotLeader { leader: None }),
             ChangeError::NoMember(_) => ChangeRefusal::NoMember,
             ChangeError::Busy => ChangeRefusal::Busy,
-            ChangeError::Behind { .. } | ChangeError::Silent(_) => ChangeRefusal::Behind,
+            ChangeError::Behind { .. } | ChangeError::Loading(_) | ChangeError::Silent(_) => {
+                ChangeRefusal::Behind
+            }
             ChangeError::NoMajority { .. } => ChangeRefusal::Unanswered,
             _ => ChangeRefusal::Conflict,
         };
