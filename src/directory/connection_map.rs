@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::outcome::Connection;
+use super::page::runs;
 use super::pages::Pages;
 use super::users::{UserIndex, hash_of};
 
@@ -23,6 +24,48 @@ impl ConnectionMap {
         self.users
             .insert(hash_of(&connection.user), location, &self.pages);
         is_new
+    }
+
+    /// Like [`Self::put`] for many connections, and faster if they are in order. For each new one,
+    /// `on_new` gets what [`Self::epochs_of`] its user was before.
+    pub fn extend(
+        &mut self,
+        connections: &[(ConnectionId, Arc<Connection>)],
+        mut on_new: impl FnMut(Vec<Epoch>),
+    ) {
+        for run in runs(connections) {
+            if !self.pages.has_page(run[0].0) {
+                self.add_page(run, &mut on_new);
+                continue;
+            }
+
+            for (id, connection) in run {
+                let epochs = self.epochs_of(&connection.user);
+                if self.put(*id, connection) {
+                    on_new(epochs);
+                }
+            }
+        }
+    }
+
+    fn add_page(
+        &mut self,
+        run: &[(ConnectionId, Arc<Connection>)],
+        on_new: &mut impl FnMut(Vec<Epoch>),
+    ) {
+        let run = Vec::from_iter(
+            run.iter()
+                .map(|(id, connection)| (*id, connection.as_ref().into())),
+        );
+        let locations = self.pages.put_run(&run);
+
+        let hashes = self
+            .users
+            .prefetch(run.iter().map(|(_, connection)| connection.user));
+        for ((id, connection), hash) in run.iter().zip(hashes) {
+            on_new(self.epochs_by_hash(hash, connection.user));
+            self.users.insert(hash, locations.of(*id), &self.pages);
+        }
     }
 
     /// Prepares for changes of these users, which then wait less for memory.
@@ -82,7 +125,11 @@ impl ConnectionMap {
 
     /// Sessions with connections of a user, in order.
     pub fn epochs_of(&self, user: &str) -> Vec<Epoch> {
-        let of_user = self.users.get(hash_of(user), user, &self.pages);
+        self.epochs_by_hash(hash_of(user), user)
+    }
+
+    fn epochs_by_hash(&self, hash: u64, user: &str) -> Vec<Epoch> {
+        let of_user = self.users.get(hash, user, &self.pages);
         of_user.map_or_else(Vec::new, |of_user| {
             of_user
                 .counts_by_session()
@@ -108,5 +155,63 @@ impl std::fmt::Debug for ConnectionMap {
         f.debug_struct("ConnectionMap")
             .field("users", &self.users.len())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn random_connection(rng: &mut fastrand::Rng) -> Arc<Connection> {
+        // Some users get many connections, and most get one or two.
+        let users = if rng.bool() { 20 } else { 2000 };
+        Arc::new(Connection {
+            user: format!("user-{}", rng.u32(0..users)).into(),
+            device: "d".repeat(rng.usize(0..20)).into(),
+            granted: rng.u64(..),
+            connected_at_ms: rng.u64(..),
+            remote: rng.bool().then(|| "10.0.0.1:80".into()),
+            meta: rng.bool().then(|| "{}".into()),
+            meta_version: rng.u32(1..3),
+            claim: None,
+        })
+    }
+
+    #[test]
+    fn connections_in_bulk_equal_single_ones() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut bulk = ConnectionMap::default();
+        let mut single = ConnectionMap::default();
+
+        for round in 0..30 {
+            let epoch = rng.u64(1..4);
+            let first = rng.u64(0..1500);
+            let mut added = Vec::new();
+            for serial in (first..first + 200).step_by(rng.usize(1..4)) {
+                added.push((ConnectionId { epoch, serial }, random_connection(&mut rng)));
+            }
+            if round % 5 == 0 {
+                added.extend_from_within(..20);
+                rng.shuffle(&mut added);
+            }
+
+            let mut reported = Vec::new();
+            bulk.extend(&added, |epochs| reported.push(epochs));
+            let mut expected = Vec::new();
+            for (id, connection) in &added {
+                let epochs = single.epochs_of(&connection.user);
+                if single.put(*id, connection) {
+                    expected.push(epochs);
+                }
+            }
+            assert_eq!(reported, expected);
+
+            for (id, _) in added.iter().step_by(3) {
+                assert_eq!(bulk.remove(*id), single.remove(*id));
+            }
+            assert!(bulk.scan(epoch, None).eq(single.scan(epoch, None)));
+            bulk.pages.check().unwrap();
+            bulk.users.check(&bulk.pages).unwrap();
+        }
     }
 }

@@ -25,7 +25,7 @@ struct InternedTexts {
 
 impl Interner {
     /// Code of a text, below 255; `None` if the text is not interned.
-    pub(super) fn code(&mut self, text: &Arc<str>) -> Option<u8> {
+    pub(super) fn code(&mut self, text: &str) -> Option<u8> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
         }
@@ -38,8 +38,9 @@ impl Interner {
 
         let known = Arc::make_mut(&mut self.known);
         let code = known.texts.len() as u8;
-        known.texts.push(Arc::clone(text));
-        known.codes.insert(Arc::clone(text), code);
+        let text = Arc::from(text);
+        known.texts.push(Arc::clone(&text));
+        known.codes.insert(text, code);
         Some(code)
     }
 
@@ -72,10 +73,7 @@ mod tests {
                 assert!(code < u8::MAX);
             }
         }
-        assert_eq!(
-            interner.code(&"a device with a name of its own".into()),
-            None
-        );
+        assert_eq!(interner.code("a device with a name of its own"), None);
         assert_eq!(
             (interner.known.texts.len(), interner.known.codes.len()),
             (TEXTS_MAX, TEXTS_MAX)

@@ -154,7 +154,7 @@ impl Directory {
     }
 
     /// Whether a session is live, or has ended and is not reclaimed yet.
-    fn has_session(&self, epoch: Epoch) -> bool {
+    pub(super) fn has_session(&self, epoch: Epoch) -> bool {
         self.sessions.contains_key(&epoch) || self.ended.contains_key(&epoch)
     }
 

@@ -130,7 +130,7 @@ pub const CODE_BANNED: u16 = 4003;
 
 /// Whether a user id is valid: not empty, within the limit, no control characters.
 pub fn is_user(text: &str) -> bool {
-    (1..=USER_BYTES_MAX).contains(&text.len()) && !text.chars().any(char::is_control)
+    (1..=USER_BYTES_MAX).contains(&text.len()) && !has_control(text)
 }
 
 /// Whether the name of a topic or gateway is valid: not empty, within the limit, no control
@@ -141,7 +141,15 @@ pub fn is_name(text: &str) -> bool {
 
 /// Whether a name is valid or empty.
 pub fn is_optional_name(text: &str) -> bool {
-    text.len() <= NAME_BYTES_MAX && !text.chars().any(char::is_control)
+    text.len() <= NAME_BYTES_MAX && !has_control(text)
+}
+
+fn has_control(text: &str) -> bool {
+    // Without an early exit, the check for printable ASCII takes many bytes at a time.
+    let is_printable = text
+        .bytes()
+        .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    !is_printable && text.chars().any(char::is_control)
 }
 
 /// Whether the id of an app is valid: like a key, but shorter, and not that of the default app.

@@ -5,11 +5,12 @@
 //! are packed like the pairs in a leaf: a general map would follow a pointer for each comparison,
 //! and with millions of names most of those miss the cache.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::packed::{RecordReader, put_varint, text};
-use super::page::{replace, shrink};
+use super::packed::{RecordReader, put_varint, text, varint_bytes};
+use super::page::{make_room, replace, shrink};
 
 /// Size above which a block is split. A search reads half a leaf, and a node costs about 120 bytes
 /// beside its records.
@@ -17,6 +18,9 @@ const BLOCK_BYTES_MAX: usize = 1024;
 
 /// Size below which a block joins its neighbour.
 const BLOCK_BYTES_MIN: usize = BLOCK_BYTES_MAX / 4;
+
+/// Size up to which a run of pairs fills a leaf. Both halves then have room for later pairs.
+const FILLED_BYTES: usize = BLOCK_BYTES_MAX * 3 / 2;
 
 /// Size of a line of the processor's cache.
 const LINE_BYTES: usize = 64;
@@ -42,7 +46,7 @@ struct Node {
 }
 
 /// Pair in a block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Pair<'a> {
     pub(super) bytes: &'a [u8],
     pub(super) number: u64,
@@ -62,6 +66,115 @@ impl<'a> Pair<'a> {
     pub(super) fn name(self) -> &'a str {
         text(self.bytes)
     }
+
+    #[inline(always)]
+    fn read(rest: &mut RecordReader<'a>) -> Self {
+        let length = rest.varint() as usize;
+        Self {
+            bytes: rest.take(length),
+            number: rest.varint(),
+        }
+    }
+
+    fn write(self, out: &mut Vec<u8>) {
+        put_varint(out, self.bytes.len() as u64);
+        out.extend_from_slice(self.bytes);
+        put_varint(out, self.number);
+    }
+
+    fn record_bytes(self) -> usize {
+        varint_bytes(self.bytes.len() as u64) + self.bytes.len() + varint_bytes(self.number)
+    }
+}
+
+impl Ord for Pair<'_> {
+    /// Compares eight bytes at a time. Most names differ so early that a call of `memcmp` would
+    /// cost more than the comparison.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let mut ours = self.bytes;
+        let mut theirs = other.bytes;
+        while let Some((our_word, our_rest)) = ours.split_first_chunk()
+            && let Some((their_word, their_rest)) = theirs.split_first_chunk()
+        {
+            if our_word != their_word {
+                return u64::from_be_bytes(*our_word).cmp(&u64::from_be_bytes(*their_word));
+            }
+            ours = our_rest;
+            theirs = their_rest;
+        }
+        ours.iter().cmp(theirs).then(self.number.cmp(&other.number))
+    }
+}
+
+impl PartialOrd for Pair<'_> {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Whether other pairs have the name of an added or removed pair, as far as its leaf shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NameUse {
+    Unique,
+    Shared,
+    /// The pair is at an edge of its leaf.
+    Unknown,
+}
+
+/// Place of a pair in a leaf.
+struct Place {
+    /// Offset of the record before the pair.
+    previous: Option<usize>,
+    /// Bytes of the pair. If the leaf lacks it, this is an empty range where the pair belongs.
+    record: Range<usize>,
+}
+
+impl Place {
+    fn name_use(&self, leaf: &[u8], pair: Pair<'_>) -> NameUse {
+        let has_name = |offset| Some(first_pair(&leaf[offset..])?.bytes == pair.bytes);
+        match (self.previous.and_then(has_name), has_name(self.record.end)) {
+            (Some(true), _) | (_, Some(true)) => NameUse::Shared,
+            (Some(false), Some(false)) => NameUse::Unique,
+            _ => NameUse::Unknown,
+        }
+    }
+}
+
+fn first_pair(block: &[u8]) -> Option<Pair<'_>> {
+    (!block.is_empty()).then(|| Pair::read(&mut RecordReader(block)))
+}
+
+/// Number of these ascending pairs that are below `limit`.
+pub(super) fn count_below(pairs: &[Pair<'_>], limit: Option<Pair<'_>>) -> usize {
+    limit.map_or(pairs.len(), |limit| {
+        pairs.partition_point(|pair| *pair < limit)
+    })
+}
+
+/// Inserts the records of pairs at an offset. Returns their size.
+fn insert_records(leaf: &mut Vec<u8>, offset: usize, pairs: &[Pair<'_>]) -> usize {
+    let bytes = pairs.iter().map(|pair| pair.record_bytes()).sum();
+    make_room(leaf, bytes);
+
+    for pair in pairs {
+        pair.write(leaf);
+    }
+    leaf[offset..].rotate_right(bytes);
+    bytes
+}
+
+/// First of these pairs, and the further ones that fit into a leaf.
+fn fitting<'a>(pairs: &'a [Pair<'a>], leaf: &[u8]) -> &'a [Pair<'a>] {
+    let mut bytes = leaf.len();
+    for (count, pair) in pairs.iter().enumerate() {
+        bytes += pair.record_bytes();
+        if bytes > FILLED_BYTES {
+            return &pairs[..count.max(1)];
+        }
+    }
+    pairs
 }
 
 /// Pairs of a block, each with its place.
@@ -73,11 +186,7 @@ fn records(block: &[u8]) -> impl Iterator<Item = (Range<usize>, Pair<'_>)> {
             return None;
         }
 
-        let length = rest.varint() as usize;
-        let pair = Pair {
-            bytes: rest.take(length),
-            number: rest.varint(),
-        };
+        let pair = Pair::read(&mut rest);
         Some((start..block.len() - rest.0.len(), pair))
     })
 }
@@ -87,8 +196,7 @@ fn prefetch(values: impl Iterator<Item = usize>) {
     std::hint::black_box(values.fold(0, |all, value| all ^ value));
 }
 
-/// Place of a pair in a block. The error is the offset at which the pair belongs.
-fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
+fn find(block: &[u8], wanted: Pair<'_>) -> Place {
     prefetch(
         block
             .iter()
@@ -96,81 +204,84 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
             .map(|byte| usize::from(*byte)),
     );
 
-    match records(block).find(|(_, pair)| *pair >= wanted) {
-        Some((place, pair)) if pair == wanted => Ok(place),
-        other => Err(other.map_or(block.len(), |(place, _)| place.start)),
+    let mut previous = None;
+    for (place, pair) in records(block) {
+        let record = match pair.cmp(&wanted) {
+            Ordering::Less => {
+                previous = Some(place.start);
+                continue;
+            }
+            Ordering::Equal => place,
+            Ordering::Greater => place.start..place.start,
+        };
+        return Place { previous, record };
     }
+
+    let record = block.len()..block.len();
+    Place { previous, record }
 }
 
 impl NameSet {
-    /// Adds a pair. Returns whether the set lacked it.
-    pub(super) fn insert(&mut self, pair: Pair<'_>) -> bool {
-        self.add(
-            pair,
-            |branch| branch.child_for(pair),
-            |leaf| find(leaf, pair).err(),
-        )
+    /// Adds a pair. Returns `None` if the set had it.
+    pub(super) fn insert(&mut self, pair: Pair<'_>) -> Option<NameUse> {
+        let name_use = self.edit(pair, |leaf, _| {
+            let place = find(leaf, pair);
+            if !place.record.is_empty() {
+                return None;
+            }
+
+            let name_use = place.name_use(leaf, pair);
+            insert_records(leaf, place.record.start, &[pair]);
+            Some(name_use)
+        })?;
+
+        self.len += 1;
+        self.bytes += pair.record_bytes();
+        Some(name_use)
     }
 
-    /// Adds a pair that is above all others, without a search.
-    pub(super) fn push(&mut self, pair: Pair<'_>) {
-        self.add(
-            pair,
-            |branch| branch.children.len() - 1,
-            |leaf| Some(leaf.len()),
-        );
-    }
+    /// Adds strictly ascending pairs, unless the set has them. Pairs that become neighbours share
+    /// one search.
+    pub(super) fn extend(&mut self, mut pairs: &[Pair<'_>]) {
+        while let Some(&first) = pairs.first() {
+            let (count, bytes) = self.edit(first, |leaf, later_bounds| {
+                let offset = find(leaf, first).record.start;
+                let limit = first_pair(&leaf[offset..]).or_else(|| first_pair(later_bounds));
+                let count = count_below(fitting(pairs, leaf), limit);
+                (count, insert_records(leaf, offset, &pairs[..count]))
+            });
 
-    fn add(
-        &mut self,
-        pair: Pair<'_>,
-        choose: impl Fn(&Node) -> usize,
-        place: impl Fn(&[u8]) -> Option<usize>,
-    ) -> bool {
-        let mut record = Vec::with_capacity(pair.bytes.len() + 16);
-        put_varint(&mut record, pair.bytes.len() as u64);
-        record.extend_from_slice(pair.bytes);
-        put_varint(&mut record, pair.number);
-
-        let is_added = self.edit(choose, |leaf| {
-            let Some(at) = place(leaf) else {
-                return false;
-            };
-            replace(leaf, at..at, &record);
-            true
-        });
-        if is_added {
-            self.len += 1;
-            self.bytes += record.len();
+            self.len += count;
+            self.bytes += bytes;
+            // The run is empty if the set has its first pair.
+            pairs = &pairs[count.max(1)..];
         }
-        is_added
     }
 
-    /// Removes a pair. Returns whether the set had it.
-    pub(super) fn remove(&mut self, pair: Pair<'_>) -> bool {
-        let cut = |leaf: &mut Vec<u8>| {
-            let place = find(leaf, pair).ok()?;
-            replace(leaf, place.clone(), &[]);
+    /// Removes a pair. Returns `None` if the set lacked it.
+    pub(super) fn remove(&mut self, pair: Pair<'_>) -> Option<NameUse> {
+        let name_use = self.edit(pair, |leaf, _| {
+            let place = find(leaf, pair);
+            if place.record.is_empty() {
+                return None;
+            }
+
+            let name_use = place.name_use(leaf, pair);
+            replace(leaf, place.record, &[]);
             shrink(leaf);
-            Some(place.len())
-        };
-        let Some(bytes) = self.edit(|branch| branch.child_for(pair), cut) else {
-            return false;
-        };
+            Some(name_use)
+        })?;
 
         self.len -= 1;
-        self.bytes -= bytes;
-        true
+        self.bytes -= pair.record_bytes();
+        Some(name_use)
     }
 
-    /// Changes the leaf that `choose` leads to, and adds or removes a level if necessary.
-    fn edit<T>(
-        &mut self,
-        choose: impl Fn(&Node) -> usize,
-        change: impl FnOnce(&mut Vec<u8>) -> T,
-    ) -> T {
+    /// Changes the leaf in which a pair belongs, and adds or removes a level if necessary. `change`
+    /// also gets records that begin with the bound of the next leaf, if there is one.
+    fn edit<T>(&mut self, pair: Pair<'_>, change: impl FnOnce(&mut Vec<u8>, &[u8]) -> T) -> T {
         let root = Arc::make_mut(&mut self.root);
-        let result = root.edit(&choose, change);
+        let result = root.edit(pair, &[], change);
 
         // The tree grows and shrinks only at its root, so all leaves have the same depth.
         if let Some(upper) = root.split() {
@@ -189,7 +300,7 @@ impl NameSet {
     /// Pairs from this one on, in order.
     pub(super) fn from(&self, first: Pair<'_>) -> impl Iterator<Item = Pair<'_>> + use<'_> {
         let (leaf, mut next) = self.leaf_of(first);
-        let offset = find(leaf, first).map_or_else(|offset| offset, |place| place.start);
+        let offset = find(leaf, first).record.start;
 
         // Leaves have no links, so each further one is found from the root, by its bound.
         let later = std::iter::from_fn(move || {
@@ -246,11 +357,9 @@ impl NameSet {
 }
 
 impl Node {
+    #[inline]
     fn bound(&self, offset: usize) -> Pair<'_> {
-        records(&self.block[offset..])
-            .next()
-            .expect("each child has a bound")
-            .1
+        Pair::read(&mut RecordReader(&self.block[offset..]))
     }
 
     fn child_for(&self, pair: Pair<'_>) -> usize {
@@ -267,8 +376,18 @@ impl Node {
                 .map(|byte| usize::from(*byte)),
         );
 
-        // The first bound is never above the pair, so the count of the others is the index.
-        self.children[1..].partition_point(|(offset, _)| self.bound(*offset) <= pair)
+        // The first bound is never above the pair.
+        let mut low = 0;
+        let mut high = self.children.len();
+        while high - low > 1 {
+            let middle = low.midpoint(high);
+            if self.bound(self.children[middle].0) <= pair {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        low
     }
 
     /// Fewest records of a node below the root.
@@ -279,16 +398,19 @@ impl Node {
     /// Changes a leaf, and mends the sizes of the nodes between it and this one.
     fn edit<T>(
         &mut self,
-        choose: &impl Fn(&Self) -> usize,
-        change: impl FnOnce(&mut Vec<u8>) -> T,
+        pair: Pair<'_>,
+        later_bounds: &[u8],
+        change: impl FnOnce(&mut Vec<u8>, &[u8]) -> T,
     ) -> T {
         if self.children.is_empty() {
-            return change(&mut self.block);
+            return change(&mut self.block, later_bounds);
         }
 
-        let mut index = choose(self);
+        let mut index = self.child_for(pair);
+        let next = self.children.get(index + 1);
+        let later_bounds = next.map_or(later_bounds, |(offset, _)| &self.block[*offset..]);
         let mut child = Arc::make_mut(&mut self.children[index].1);
-        let result = child.edit(choose, change);
+        let result = child.edit(pair, later_bounds, change);
 
         // A small child merges with a neighbour. The result may need a split again.
         if child.block.len() < BLOCK_BYTES_MIN || child.children.len() == 1 {
@@ -314,9 +436,11 @@ impl Node {
             .next()
             .expect("both halves of a split have records");
 
+        for (offset, _) in &mut self.children[index..] {
+            *offset += first.len();
+        }
         replace(&mut self.block, at..at, &child.block[first]);
         self.children.insert(index, (at, Arc::new(child)));
-        self.locate_bounds();
     }
 
     fn remove_child(&mut self, index: usize) -> Arc<Self> {
@@ -339,32 +463,46 @@ impl Node {
     }
 
     /// Takes the upper half out of a node that is too large.
+    #[inline]
     fn split(&mut self) -> Option<Self> {
         if self.block.len() <= BLOCK_BYTES_MAX {
             return None;
         }
 
-        let places = Vec::from_iter(records(&self.block).map(|(place, _)| place));
-        let min = self.records_min();
-        if places.len() < 2 * min {
-            return None;
-        }
+        let (index, offset) = self.middle()?;
+        Some(self.split_off(index, offset))
+    }
 
-        // The cut is at the middle of the bytes, because names differ in length.
-        let index = places
-            .partition_point(|place| place.end <= self.block.len() / 2)
-            .clamp(min, places.len() - min);
+    fn split_off(&mut self, index: usize, offset: usize) -> Self {
         // A leaf has records, but no children to divide.
         let children = self.children.split_off(index.min(self.children.len()));
         let mut upper = Self {
-            block: self.block.split_off(places[index].start),
+            block: self.block.split_off(offset),
             children,
         };
 
         upper.locate_bounds();
         shrink(&mut self.block);
         self.children.shrink_to_fit();
-        Some(upper)
+        upper
+    }
+
+    /// Index and offset of the record at which the node can be split. The cut is at the middle of
+    /// the bytes, because names differ in length.
+    fn middle(&self) -> Option<(usize, usize)> {
+        let min = self.records_min();
+        let mut middle = None;
+        for (index, (place, _)) in records(&self.block).enumerate() {
+            if index < min {
+                continue;
+            }
+
+            middle = Some((index, place.start));
+            if place.end > self.block.len() / 2 || index + min == self.children.len() {
+                break;
+            }
+        }
+        middle.filter(|_| self.children.is_empty() || self.children.len() >= 2 * min)
     }
 
     fn locate_bounds(&mut self) {
@@ -453,9 +591,7 @@ mod tests {
         for round in 0..12 {
             if round % 3 == 2 {
                 set = NameSet::default();
-                for key in &model {
-                    set.push(pair_of(key));
-                }
+                set.extend(&Vec::from_iter(model.iter().map(pair_of)));
                 set.check().unwrap();
             }
             let frozen = set.clone();
@@ -467,9 +603,12 @@ mod tests {
                 );
                 // The set grows in two rounds, and shrinks in the next two.
                 if rng.u8(0..100) < [90, 90, 10, 0][round % 4] {
-                    assert_eq!(set.insert(pair_of(&key)), model.insert(key.clone()));
+                    assert_eq!(
+                        set.insert(pair_of(&key)).is_some(),
+                        model.insert(key.clone())
+                    );
                 } else {
-                    assert_eq!(set.remove(pair_of(&key)), model.remove(&key));
+                    assert_eq!(set.remove(pair_of(&key)).is_some(), model.remove(&key));
                 }
                 assert_eq!(
                     set.from(pair_of(&key)).next(),
@@ -489,7 +628,7 @@ mod tests {
             );
             levels = levels.max(shape(&set.root).1);
         }
-        assert!(model.iter().all(|key| set.remove(pair_of(key))));
+        assert!(model.iter().all(|key| set.remove(pair_of(key)).is_some()));
         assert_eq!((shape(&set.root), set.last(), set.bytes), ((1, 1), None, 0));
         levels
     }
@@ -503,6 +642,22 @@ mod tests {
         };
         assert!(agrees_with_a_tree(150, odd) >= 2);
         assert!((4..=5).contains(&agrees_with_a_tree(400, |n| format!("{n:-<100}"))));
+    }
+
+    #[test]
+    fn pairs_are_ordered_like_their_names_and_numbers() {
+        let mut keys = Vec::<Key>::new();
+        for length in 0..18 {
+            for end in ["", "\0", "az", "ba", "é"] {
+                keys.extend([0, 300].map(|number| ("a".repeat(length) + end, number)));
+            }
+        }
+
+        for one in &keys {
+            for other in &keys {
+                assert_eq!(pair_of(one).cmp(&pair_of(other)), one.cmp(other));
+            }
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use serde::Deserialize;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 use super::command::Per;
@@ -38,6 +39,34 @@ const CLAIM_DEVICE: u8 = 0b0100_0000;
 /// Marker in place of a device code: the text follows.
 const OWN_TEXT: u8 = u8::MAX;
 
+/// [`Connection`] with borrowed texts, and the same serialized form.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(super) struct ConnectionRef<'a> {
+    pub(super) user: &'a str,
+    pub(super) device: &'a str,
+    granted: Revision,
+    connected_at_ms: u64,
+    pub(super) remote: Option<&'a str>,
+    pub(super) meta: Option<&'a str>,
+    meta_version: u32,
+    pub(super) claim: Option<Per>,
+}
+
+impl<'a> From<&'a Connection> for ConnectionRef<'a> {
+    fn from(connection: &'a Connection) -> Self {
+        Self {
+            user: &connection.user,
+            device: &connection.device,
+            granted: connection.granted,
+            connected_at_ms: connection.connected_at_ms,
+            remote: connection.remote.as_deref(),
+            meta: connection.meta.as_deref(),
+            meta_version: connection.meta_version,
+            claim: connection.claim,
+        }
+    }
+}
+
 /// Times to which the records of a page are relative.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeBase {
@@ -46,7 +75,8 @@ pub(super) struct TimeBase {
 }
 
 impl TimeBase {
-    pub(super) fn of(connection: &Connection) -> Self {
+    pub(super) fn of<'a>(connection: impl Into<ConnectionRef<'a>>) -> Self {
+        let connection = connection.into();
         Self {
             granted: connection.granted,
             connected_at_ms: connection.connected_at_ms,
@@ -76,12 +106,12 @@ enum Device<'a> {
 impl<'a> PackedConnection<'a> {
     /// Appends a connection to `out`.
     pub(super) fn pack(
-        connection: &Connection,
+        connection: &ConnectionRef<'_>,
         base: TimeBase,
         devices: &mut Interner,
         out: &mut Vec<u8>,
     ) {
-        let remote = Remote::of(connection.remote.as_deref());
+        let remote = Remote::of(connection.remote);
         let has_version = connection.meta_version != 1;
         let version = if has_version { META_VERSION } else { 0 };
         let meta = if connection.meta.is_some() { META } else { 0 };
@@ -92,12 +122,12 @@ impl<'a> PackedConnection<'a> {
         };
         out.push(remote_form(remote) | meta | claim | version);
 
-        put_text(out, &connection.user);
-        if let Some(code) = devices.code(&connection.device) {
+        put_text(out, connection.user);
+        if let Some(code) = devices.code(connection.device) {
             out.push(code);
         } else {
             out.push(OWN_TEXT);
-            put_text(out, &connection.device);
+            put_text(out, connection.device);
         }
 
         // A time may be before the base. Zigzag keeps the wrapped difference short.
@@ -113,7 +143,7 @@ impl<'a> PackedConnection<'a> {
         }
         put_remote(out, remote);
         // The metadata needs no length, because the page knows where the record ends.
-        out.extend(connection.meta.as_deref().unwrap_or_default().as_bytes());
+        out.extend(connection.meta.unwrap_or_default().as_bytes());
     }
 
     /// Reads a record that [`Self::pack`] wrote, with the same base and the same or later devices.
@@ -244,6 +274,7 @@ impl Serialize for PackedConnection<'_> {
 pub(super) struct RecordReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> RecordReader<'a> {
+    #[inline]
     pub(super) fn take(&mut self, count: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(count);
         self.0 = rest;
@@ -254,18 +285,24 @@ impl<'a> RecordReader<'a> {
         self.take(N).try_into().expect("as many were taken")
     }
 
+    #[inline]
     fn byte(&mut self) -> u8 {
         self.array::<1>()[0]
     }
 
+    #[inline]
     pub(super) fn varint(&mut self) -> u64 {
-        let mut value = 0;
-        for shift in (0..).step_by(7) {
-            let byte = self.byte();
+        let mut byte = self.byte();
+        if byte < 0x80 {
+            return byte.into();
+        }
+
+        let mut value = u64::from(byte & 0x7f);
+        let mut shift = 0;
+        while byte >= 0x80 {
+            byte = self.byte();
+            shift += 7;
             value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                break;
-            }
         }
         value
     }
@@ -301,12 +338,17 @@ pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
 }
 
 /// Writes seven bits for each byte, the lowest first. The top bit says that more bytes follow.
+#[inline]
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
     }
     out.push(value as u8);
+}
+
+pub(super) fn varint_bytes(value: u64) -> usize {
+    (value | 1).ilog2() as usize / 7 + 1
 }
 
 /// Encodes a signed distance so that short ones in both directions become small numbers.
@@ -340,7 +382,7 @@ mod tests {
 
     fn pack(connection: &Connection, base: TimeBase, devices: &mut Interner) -> Vec<u8> {
         let mut bytes = Vec::new();
-        PackedConnection::pack(connection, base, devices, &mut bytes);
+        PackedConnection::pack(&connection.into(), base, devices, &mut bytes);
         bytes
     }
 
@@ -449,7 +491,7 @@ mod tests {
             assert_survives(&connection, TimeBase::of(&usual()), &mut devices);
         }
         let bytes = pack(&usual(), TimeBase::of(&usual()), &mut devices);
-        devices.code(&"later".into());
+        devices.code("later");
         assert_eq!(
             PackedConnection::read(&bytes, TimeBase::of(&usual()), &devices).to_connection(),
             usual()

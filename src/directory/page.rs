@@ -5,8 +5,7 @@ use std::ops::Range;
 
 use super::ids::{ConnectionId, Epoch, Serial};
 use super::interner::Interner;
-use super::outcome::Connection;
-use super::packed::{PackedConnection, TimeBase};
+use super::packed::{ConnectionRef, PackedConnection, TimeBase};
 
 /// A page holds `2^PAGE_BITS` serials, one for each bit of its bitmap. Smaller pages take more
 /// memory: the fixed cost of a page is shared by the connections that are left when most have gone.
@@ -50,6 +49,14 @@ pub(super) fn low_of(serial: Serial) -> u8 {
     (serial & Serial::from(LOW_MAX)) as u8
 }
 
+/// Splits connections into runs: ascending connections of one page.
+pub(super) fn runs<T>(
+    connections: &[(ConnectionId, T)],
+) -> impl Iterator<Item = &[(ConnectionId, T)]> {
+    connections
+        .chunk_by(|(one, _), (next, _)| one < next && PageKey::of(*one) == PageKey::of(*next))
+}
+
 /// Page of connections. Bit *i* of `present` says that the serial with the low bits *i* exists.
 /// `bytes` holds the records of these connections in order, followed by the end offset of each
 /// record.
@@ -62,14 +69,29 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Creates an empty page. Its records store times relative to those of `first`.
-    pub(super) fn new(key: PageKey, first: &Connection) -> Self {
-        Self {
-            key,
+    /// Creates a page with a run of connections. Its records store times relative to those of the
+    /// first one.
+    pub(super) fn new(run: &[(ConnectionId, ConnectionRef<'_>)], devices: &mut Interner) -> Self {
+        let (first_id, first) = run[0];
+        let mut page = Self {
+            key: PageKey::of(first_id),
             present: 0,
             base: TimeBase::of(first),
             bytes: Vec::new(),
+        };
+
+        let mut records = Vec::with_capacity(run.len() * RECORD_BYTES_USUAL);
+        let mut ends = Vec::with_capacity(run.len() * END_BYTES);
+        for (id, connection) in run {
+            PackedConnection::pack(connection, page.base, devices, &mut records);
+            ends.extend(encode_end(records.len()));
+            page.present |= 1 << low_of(id.serial);
         }
+
+        make_room(&mut page.bytes, records.len() + ends.len());
+        page.bytes.extend(records);
+        page.bytes.extend(ends);
+        page
     }
 
     pub(super) fn len(&self) -> usize {
@@ -113,7 +135,7 @@ impl Page {
     }
 
     /// Adds a connection, or replaces its data.
-    pub(super) fn put(&mut self, low: u8, connection: &Connection, devices: &mut Interner) {
+    pub(super) fn put(&mut self, low: u8, connection: &ConnectionRef<'_>, devices: &mut Interner) {
         let mut record = Vec::with_capacity(RECORD_BYTES_USUAL);
         PackedConnection::pack(connection, self.base, devices, &mut record);
 
@@ -220,7 +242,7 @@ pub(super) fn replace(bytes: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
     bytes.truncate(after);
 }
 
-fn make_room(bytes: &mut Vec<u8>, more: usize) {
+pub(super) fn make_room(bytes: &mut Vec<u8>, more: usize) {
     if bytes.capacity() - bytes.len() < more {
         bytes.reserve_exact(capacity_for(bytes.len() + more) - bytes.len());
     }

@@ -12,7 +12,7 @@ use imbl::{OrdMap, Vector};
 use super::ids::{ConnectionId, Epoch, Serial};
 use super::interner::Interner;
 use super::outcome::Connection;
-use super::packed::PackedConnection;
+use super::packed::{ConnectionRef, PackedConnection};
 use super::page::{PAGE_BITS, Page, PageKey, low_of};
 
 /// Position of a connection: the number of its page, and its index within the page. It stays the
@@ -42,6 +42,16 @@ impl Location {
 
     fn low(self) -> u8 {
         low_of(self.0)
+    }
+}
+
+/// Locations of the connections of one page.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PageLocations(usize);
+
+impl PageLocations {
+    pub(super) fn of(self, id: ConnectionId) -> Location {
+        Location::new(self.0, low_of(id.serial))
     }
 }
 
@@ -97,17 +107,28 @@ impl Pages {
 
     /// Adds a connection, or replaces its data.
     pub(super) fn put(&mut self, id: ConnectionId, connection: &Connection) -> Location {
-        let key = PageKey::of(id);
-        let number = match self.numbers.get(&key) {
-            Some(number) => *number,
-            None => self.add_page(key, connection),
+        self.put_run(&[(id, connection.into())]).of(id)
+    }
+
+    /// Like [`Self::put`], for one of the [`runs`](super::page::runs). Packs a new page at once.
+    pub(super) fn put_run(&mut self, run: &[(ConnectionId, ConnectionRef<'_>)]) -> PageLocations {
+        let Some(&number) = self.numbers.get(&PageKey::of(run[0].0)) else {
+            let page = Page::new(run, &mut self.devices);
+            return PageLocations(self.add_page(page));
         };
 
         let page = page_mut(&mut self.table, number);
         let before = page.bytes();
-        page.put(low_of(id.serial), connection, &mut self.devices);
+        for (id, connection) in run {
+            page.put(low_of(id.serial), connection, &mut self.devices);
+        }
         self.bytes = self.bytes - before as u64 + page.bytes() as u64;
-        Location::new(number, low_of(id.serial))
+        PageLocations(number)
+    }
+
+    /// Whether the page for this id exists.
+    pub(super) fn has_page(&self, id: ConnectionId) -> bool {
+        self.numbers.contains_key(&PageKey::of(id))
     }
 
     /// Removes the connection at a location, which must be in use.
@@ -203,8 +224,11 @@ impl Pages {
         Ok(())
     }
 
-    fn add_page(&mut self, key: PageKey, first: &Connection) -> usize {
-        let page = Some(Arc::new(Page::new(key, first)));
+    fn add_page(&mut self, page: Page) -> usize {
+        let key = page.key;
+        self.bytes += page.bytes() as u64;
+
+        let page = Some(Arc::new(page));
         let number = if let Some(number) = self.free.pop_back() {
             self.table[number] = page;
             number

@@ -19,6 +19,10 @@ impl<'a> Remote<'a> {
     /// Parses an address. The result is binary only if it prints as exactly the same text.
     pub(super) fn of(text: Option<&'a str>) -> Self {
         let Some(text) = text else { return Self::None };
+        if let Some(address) = Self::of_ipv4(text.as_bytes()) {
+            return address;
+        }
+
         let address = match text.parse() {
             Ok(socket) if has_no_scope(socket) => Self::Socket(socket),
             Ok(_) => Self::Text(text),
@@ -30,6 +34,24 @@ impl<'a> Remote<'a> {
         } else {
             Self::Text(text)
         }
+    }
+
+    /// Parses an IPv4 address with an optional port, in exactly the form in which it prints.
+    fn of_ipv4(mut rest: &[u8]) -> Option<Self> {
+        let mut octets = [0_u8; 4];
+        for (n, octet) in octets.iter_mut().enumerate() {
+            if n > 0 {
+                rest = rest.strip_prefix(b".")?;
+            }
+            *octet = take_number(&mut rest)?.try_into().ok()?;
+        }
+        if rest.is_empty() {
+            return Some(Self::Ip(octets.into()));
+        }
+
+        rest = rest.strip_prefix(b":")?;
+        let port = take_number(&mut rest)?;
+        rest.is_empty().then(|| Self::Socket((octets, port).into()))
     }
 
     /// Text of the address; binary ones are printed into `buffer`.
@@ -53,6 +75,21 @@ impl<'a> Remote<'a> {
         }
         Some(buffer.as_str())
     }
+}
+
+/// Takes a decimal number from the start of a text. A leading zero is a whole number.
+fn take_number(rest: &mut &[u8]) -> Option<u16> {
+    let first = rest
+        .split_off_first()
+        .filter(|byte| byte.is_ascii_digit())?;
+    let mut number = u16::from(first - b'0');
+    while number > 0
+        && let [digit @ b'0'..=b'9', after @ ..] = *rest
+    {
+        number = number.checked_mul(10)?.checked_add((digit - b'0').into())?;
+        *rest = after;
+    }
+    Some(number)
 }
 
 /// Whether the binary form is complete: it has no room for the scope of a link-local address.
@@ -93,11 +130,14 @@ impl AddressText {
         }
     }
 
-    fn put_number(&mut self, number: u16) {
-        if number >= 10 {
-            self.put_number(number / 10);
+    #[inline]
+    fn put_number(&mut self, mut number: u16) {
+        let end = self.len + number.max(1).ilog10() as usize + 1;
+        for digit in self.bytes[self.len..end].iter_mut().rev() {
+            *digit = b'0' + (number % 10) as u8;
+            number /= 10;
         }
-        self.put_byte(b'0' + (number % 10) as u8);
+        self.len = end;
     }
 
     fn put_byte(&mut self, byte: u8) {
@@ -159,6 +199,13 @@ mod tests {
             "1.2.3.4:080",
             "1.2.3.4:65536",
             "1.2.3.4:",
+            "1.2.3",
+            "1..3.4",
+            "1.2.3.4.5",
+            "1.2.3.256",
+            "1.2.3.00",
+            "1.2.3.4:00",
+            "1.2.3.4:+5",
             "01.2.3.4:5",
             " 1.2.3.4:5",
             "1.2.3.4:5 ",
@@ -181,6 +228,9 @@ mod tests {
         for n in 0..=u16::MAX {
             let socket = SocketAddr::from((Ipv4Addr::from(u32::from(n) * 65_537), n));
             assert_eq!(print(Remote::Socket(socket)), Some(socket.to_string()));
+            assert!(
+                matches!(Remote::of(Some(&socket.to_string())), Remote::Socket(read) if read == socket)
+            );
         }
     }
 }

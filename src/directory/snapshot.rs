@@ -20,6 +20,8 @@
 //! block, which also reveals missing, repeated and displaced blocks. The index of users and the
 //! counts are derived from the connections, and not written.
 
+mod bulk;
+
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -37,19 +39,16 @@ use super::command::{
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
-use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
-use super::outcome::{BatchDone, Connection, DrainMark, Session};
+use super::outcome::{BatchDone, DrainMark, Session};
 use super::ownership::{Contest, ContestEntry};
-use super::packed::PackedConnection;
-use super::pages::Location;
+use super::packed::{ConnectionRef, PackedConnection};
 use super::revocations::RevocationEntry;
 use super::rules::index::{AppRules, RuleChange};
-use super::scope::Membership;
 use super::sessions::{BatchWindow, GatewayRecord, SessionState, UnreclaimedSession};
 use super::state::Directory;
 use super::streams::StoreChoice;
-use super::users::hash_of;
 use super::webhooks::{FeedPlace, Registered};
+use bulk::{BulkLoader, BulkRecords};
 
 pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
@@ -89,9 +88,9 @@ impl From<SnapshotError> for io::Error {
 }
 
 /// Record of a snapshot. Connections are written from their packed form, and read as
-/// [`Connection`].
+/// [`ConnectionRef`].
 #[derive(Serialize, Deserialize)]
-enum Record<C> {
+enum Record<'a, C> {
     Head {
         revision: Revision,
     },
@@ -137,7 +136,7 @@ enum Record<C> {
         involved: ContestEntry,
     },
     Topic {
-        topic: Arc<str>,
+        topic: &'a str,
         epoch: Epoch,
     },
     End {
@@ -165,7 +164,7 @@ enum Record<C> {
         posted: Revision,
     },
     Membership {
-        topic: Arc<str>,
+        topic: &'a str,
         epoch: Epoch,
     },
     // Since format 8. The other two belong to the last outbox.
@@ -190,7 +189,7 @@ enum Record<C> {
     Attachment(Arc<Attachment>),
 }
 
-impl<C> Record<C> {
+impl<C> Record<'_, C> {
     /// Position of the record's kind in a snapshot.
     fn stage(&self) -> u8 {
         match self {
@@ -341,16 +340,10 @@ impl Directory {
         }
 
         for (topic, epoch) in self.topics.iter() {
-            blocks.put(&Record::Topic {
-                topic: topic.into(),
-                epoch,
-            })?;
+            blocks.put(&Record::Topic { topic, epoch })?;
         }
         for (topic, epoch) in self.members.0.iter() {
-            blocks.put(&Record::Membership {
-                topic: topic.into(),
-                epoch,
-            })?;
+            blocks.put(&Record::Membership { topic, epoch })?;
         }
         Ok(())
     }
@@ -427,23 +420,10 @@ impl Directory {
         loader.state.newest_format =
             u8::try_from(blocks.format).expect("the reader accepts only small formats");
 
-        loop {
-            let payload = blocks.next()?;
-            let mut rest = payload.as_slice();
-            while !rest.is_empty() {
-                let (record, after) = postcard::take_from_bytes(rest)
-                    .map_err(|_| SnapshotError::Damaged("a record can't be read"))?;
-                rest = after;
-
-                let at_end = loader.load(record).map_err(SnapshotError::Damaged)?;
-                if at_end {
-                    if !rest.is_empty() {
-                        return Err(damaged("records follow the end"));
-                    }
-                    return Ok(loader.state);
-                }
-            }
+        while !loader.is_at_end {
+            loader.load_block(&blocks.next()?).map_err(damaged)?;
         }
+        loader.bulk.finish(loader.state).map_err(damaged)
     }
 
     /// SHA-256 of the snapshot. Nodes compare it at equal revisions. Takes as long as writing the
@@ -465,16 +445,14 @@ struct SnapshotLoader {
     state: Directory,
     records: u64,
     stage: u8,
-    last_id: Option<ConnectionId>,
-    /// Hash of the user and location of every connection. The index is built from the sorted list
-    /// at the end, because separate insertions would take most of the reading time.
-    index: Vec<(u64, Location)>,
+    is_at_end: bool,
+    bulk: BulkLoader,
 }
 
 impl SnapshotLoader {
     /// Checks that records come in the order of their stages, so that each state has exactly one
     /// form, and that the format has records of this kind.
-    fn check_stage(&mut self, record: &Record<Arc<Connection>>) -> Result<(), &'static str> {
+    fn check_stage(&mut self, record: &Record<'_, ConnectionRef<'_>>) -> Result<(), &'static str> {
         let stage = record.stage();
         if stage < self.stage || (stage == 0) != (self.records == 0) {
             return Err("records are out of order");
@@ -488,10 +466,31 @@ impl SnapshotLoader {
         }
     }
 
-    /// Adds the next record, and returns whether it was the end.
-    fn load(&mut self, record: Record<Arc<Connection>>) -> Result<bool, &'static str> {
-        self.check_stage(&record)?;
+    fn load_block(&mut self, mut rest: &[u8]) -> Result<(), &'static str> {
+        let mut bulk = BulkRecords::default();
+        while !rest.is_empty() && !self.is_at_end {
+            let (record, after) =
+                postcard::take_from_bytes(rest).map_err(|_| "a record can't be read")?;
+            rest = after;
 
+            self.check_stage(&record)?;
+            self.load(record, &mut bulk)?;
+            self.records += 1;
+        }
+        self.bulk.load(&bulk, &mut self.state)?;
+
+        if !rest.is_empty() {
+            return Err("records follow the end");
+        }
+        Ok(())
+    }
+
+    /// Adds the next record to the state, or to the records that are loaded in bulk.
+    fn load<'a>(
+        &mut self,
+        record: Record<'a, ConnectionRef<'a>>,
+        bulk: &mut BulkRecords<'a>,
+    ) -> Result<(), &'static str> {
         let state = &mut self.state;
         match record {
             Record::Head { revision } => state.revision = revision,
@@ -553,7 +552,7 @@ impl SnapshotLoader {
                     },
                 );
             }
-            Record::Connection { id, connection } => self.load_connection(id, &connection)?,
+            Record::Connection { id, connection } => bulk.connections.push((id, connection)),
             Record::Contest { user, contest } => {
                 check_ascending(state.contests.get_max().map(|(last, _)| last), &user)?;
                 state.contests.insert(user, contest);
@@ -562,9 +561,9 @@ impl SnapshotLoader {
                 check_ascending(state.involved.get_max().map(|(last, _)| last), &id)?;
                 state.involved.insert(id, involved);
             }
-            Record::Topic { topic, epoch } => self.load_topic(&topic, epoch)?,
+            Record::Topic { topic, epoch } => bulk.topics.push((topic, epoch)),
             Record::App { app, posted } => self.load_app(app, posted)?,
-            Record::Membership { topic, epoch } => self.load_membership(&topic, epoch)?,
+            Record::Membership { topic, epoch } => bulk.memberships.push((topic, epoch)),
             of_outbox @ (Record::Outbox { .. }
             | Record::Receiver { .. }
             | Record::Waiting { .. }) => {
@@ -573,11 +572,9 @@ impl SnapshotLoader {
             of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => {
                 self.load_rules(of_rules)?
             }
-            Record::End { records } => return self.load_end(records).map(|()| true),
+            Record::End { records } => self.load_end(records)?,
         }
-
-        self.records += 1;
-        Ok(false)
+        Ok(())
     }
 
     fn load_batch(&mut self, done: BatchDone) -> Result<(), &'static str> {
@@ -623,7 +620,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn load_outbox(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
+    fn load_outbox(&mut self, record: Record<'_, ConnectionRef<'_>>) -> Result<(), &'static str> {
         let outboxes = &mut self.state.outboxes;
         let last = outboxes.get_max().map(|(app, _)| Arc::clone(app));
         if let Record::Outbox { app, dropped } = record {
@@ -659,7 +656,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn load_rules(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
+    fn load_rules(&mut self, record: Record<'_, ConnectionRef<'_>>) -> Result<(), &'static str> {
         let rules = Arc::make_mut(&mut self.state.rules);
         match record {
             Record::Store(choice) if rules.store().is_none() => {
@@ -683,18 +680,6 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn load_membership(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
-        let state = &mut self.state;
-        check_ascending(state.members.0.last().as_ref(), &(topic, epoch))?;
-        Membership::of(topic).ok_or("a membership can't be read")?;
-
-        if let Some(alive) = state.sessions.get_mut(&epoch) {
-            Arc::make_mut(alive).topics += 1;
-        }
-        state.members.insert(topic, epoch);
-        Ok(())
-    }
-
     fn load_key(&mut self, key: Arc<ApiKey>) -> Result<(), &'static str> {
         let keys = &mut self.state.keys;
         check_ascending(keys.last(), &key.name)?;
@@ -704,58 +689,6 @@ impl SnapshotLoader {
 
         keys.put(key);
         Ok(())
-    }
-
-    fn load_connection(
-        &mut self,
-        id: ConnectionId,
-        connection: &Connection,
-    ) -> Result<(), &'static str> {
-        check_ascending(self.last_id.as_ref(), &id)?;
-        self.last_id = Some(id);
-
-        let state = &mut self.state;
-        if !state.is_user(&connection.user) || !is_within_limits(connection) {
-            return Err("a text of a connection exceeds its limit");
-        }
-
-        if let Some(alive) = state.sessions.get_mut(&id.epoch) {
-            if Some(id.serial) > alive.last_serial {
-                return Err("a connection is newer than its session says");
-            }
-            let alive = Arc::make_mut(alive);
-            alive.connections += 1;
-            alive.exclusive += u64::from(connection.claim.is_some());
-            state.live += 1;
-        } else {
-            let ended = state.ended.get_mut(&id.epoch);
-            ended.ok_or("a connection has no session")?.held += 1;
-        }
-
-        let location = state.pages.put(id, connection);
-        self.index.push((hash_of(&connection.user), location));
-        Ok(())
-    }
-
-    fn load_topic(&mut self, topic: &str, epoch: Epoch) -> Result<(), &'static str> {
-        let state = &mut self.state;
-        if !state.topics.push(topic, epoch) {
-            return Err("records are out of order");
-        }
-
-        if let Some(alive) = state.sessions.get_mut(&epoch) {
-            Arc::make_mut(alive).topics += 1;
-        } else if !state.ended.contains_key(&epoch) {
-            return Err("a topic has no session");
-        }
-        Ok(())
-    }
-
-    fn build_user_index(&mut self) {
-        self.index.sort_unstable();
-        for (hash, place) in &self.index {
-            self.state.users.insert(*hash, *place, &self.state.pages);
-        }
     }
 
     fn load_end(&mut self, records: u64) -> Result<(), &'static str> {
@@ -778,27 +711,9 @@ impl SnapshotLoader {
             return Err("batches are missing");
         }
 
-        self.build_user_index();
-        if self.state.format() >= FORMAT_6 {
-            self.state.app_counts = self.state.count_apps();
-        }
+        self.is_at_end = true;
         Ok(())
     }
-}
-
-/// Whether the texts are within their limits, on which the pages rely.
-fn is_within_limits(connection: &Connection) -> bool {
-    let Connection {
-        device,
-        remote,
-        meta,
-        ..
-    } = connection;
-    device.len() <= NAME_BYTES_MAX
-        && [remote, meta]
-            .into_iter()
-            .flatten()
-            .all(|text| text.len() <= TEXT_BYTES_MAX)
 }
 
 fn check_ascending<T: Ord>(last: Option<&T>, next: &T) -> Result<(), &'static str> {
@@ -833,7 +748,7 @@ impl<'a> BlockWriter<'a> {
         })
     }
 
-    fn put(&mut self, record: &Record<PackedConnection<'_>>) -> io::Result<()> {
+    fn put(&mut self, record: &Record<'_, PackedConnection<'_>>) -> io::Result<()> {
         postcard::to_io(record, &mut self.block).map_err(io::Error::other)?;
         self.records += 1;
         if self.block.len() >= BLOCK_BYTES {
@@ -904,8 +819,8 @@ impl<'a> BlockReader<'a> {
         let checksum: [u8; 4] = read_array(self.input)?;
         let claimed = u64::from(u32::from_le_bytes(length));
 
-        // Allocates for the bytes that arrive, not for the length that the block claims.
-        let mut payload = Vec::new();
+        // The buffer grows with the bytes that arrive, not to the length that the block claims.
+        let mut payload = Vec::with_capacity(2 * BLOCK_BYTES);
         let mut taken = (&mut *self.input).take(claimed);
         if taken.read_to_end(&mut payload)? as u64 != claimed {
             return Err(ends_early());

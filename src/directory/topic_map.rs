@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use imbl::OrdMap;
 
 use super::ids::Epoch;
-use super::name_set::{NameSet, Pair};
+use super::name_set::{NameSet, NameUse, Pair, count_below};
 use super::scope::app_of;
 
 /// Topic with the live sessions that have subscribers.
@@ -38,60 +38,127 @@ pub struct TopicMap {
 impl TopicMap {
     /// Adds a topic to a session. Returns whether the session lacked it.
     pub fn insert(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        let added = self
-            .by_session
-            .entry(epoch)
-            .or_default()
-            .insert(Pair::new(topic, 0));
-        if added {
-            let is_new = self.sessions(topic).next().is_none();
-            self.note_added(topic, is_new);
-            self.by_topic.insert(Pair::new(topic, epoch));
-        }
-        added
-    }
-
-    /// Adds a pair without a search. Returns `false` for one that is not above all others.
-    pub(super) fn push(&mut self, topic: &str, epoch: Epoch) -> bool {
         let pair = Pair::new(topic, epoch);
-        let last = self.by_topic.last();
-        if last >= Some(pair) {
+        let Some(name_use) = self.by_topic.insert(pair) else {
             return false;
-        }
+        };
 
-        self.note_added(topic, last.is_none_or(|last| last.bytes != pair.bytes));
-        self.by_topic.push(pair);
-        self.by_session
-            .entry(epoch)
-            .or_default()
-            .push(Pair::new(topic, 0));
+        self.session_mut(epoch).insert(Pair::new(topic, 0));
+        self.unpacked.take();
+        if self.is_alone(pair, name_use) {
+            self.count_topic(topic);
+        }
         true
     }
 
-    fn note_added(&mut self, topic: &str, is_new: bool) {
-        self.count += u64::from(is_new);
-        if is_new && let Some(app) = app_of(topic) {
+    /// Adds topics to sessions. For pairs in order this is several times as fast as
+    /// [`Self::insert`]. Returns whether the map lacked any of them.
+    pub fn extend(&mut self, topics: &[(&str, Epoch)]) -> bool {
+        let len_before = self.by_topic.len();
+        for ascending in topics.chunk_by(is_before) {
+            self.extend_ascending(ascending);
+        }
+        self.by_topic.len() > len_before
+    }
+
+    /// Like [`Self::extend`], for pairs that ascend from the last one of the map. Returns `false`
+    /// and adds nothing if they do not.
+    pub(super) fn append(&mut self, topics: &[(&str, Epoch)]) -> bool {
+        let is_behind = topics
+            .first()
+            .is_none_or(|first| self.last() < Some(*first));
+        let is_in_order = is_behind && topics.is_sorted_by(is_before);
+        if is_in_order {
+            self.extend_ascending(topics);
+        }
+        is_in_order
+    }
+
+    fn extend_ascending(&mut self, topics: &[(&str, Epoch)]) {
+        let pairs = Vec::from_iter(topics.iter().map(|(topic, epoch)| Pair::new(topic, *epoch)));
+
+        let mut start = 0;
+        while let Some(first) = pairs.get(start) {
+            let length = count_below(&pairs[start..], self.by_topic.from(*first).next());
+            self.count_run(&topics[start..start + length]);
+            self.by_topic.extend(&pairs[start..start + length]);
+            // The run is empty if the map has its first pair.
+            start += length.max(1);
+        }
+
+        self.extend_sessions(pairs);
+        self.unpacked.take();
+    }
+
+    fn extend_sessions(&mut self, mut pairs: Vec<Pair<'_>>) {
+        // The sort is stable, so the topics of each session stay in order.
+        pairs.sort_by_key(|pair| pair.number);
+
+        for of_session in pairs.chunk_by_mut(|one, next| one.number == next.number) {
+            let topics = self.session_mut(of_session[0].number);
+            for pair in &mut *of_session {
+                pair.number = 0;
+            }
+            topics.extend(of_session);
+        }
+    }
+
+    fn session_mut(&mut self, epoch: Epoch) -> &mut NameSet {
+        self.by_session.entry(epoch).or_default()
+    }
+
+    /// Counts the new topics among pairs that are about to fill one gap in the order.
+    fn count_run(&mut self, run: &[(&str, Epoch)]) {
+        let mut topics = run
+            .chunk_by(|one, next| one.0 == next.0)
+            .map(|of_topic| of_topic[0]);
+
+        // Only the topics at both ends can have pairs outside of the gap.
+        for (topic, epoch) in [topics.next(), topics.next_back()].into_iter().flatten() {
+            if self.is_alone(Pair::new(topic, epoch), NameUse::Unknown) {
+                self.count_topic(topic);
+            }
+        }
+        for (topic, _) in topics {
+            self.count_topic(topic);
+        }
+    }
+
+    fn count_topic(&mut self, topic: &str) {
+        self.count += 1;
+        if let Some(app) = app_of(topic) {
             *self.app_counts.entry(app.into()).or_default() += 1;
         }
-        self.unpacked.take();
+    }
+
+    /// Whether no other session has the topic of a pair.
+    fn is_alone(&self, pair: Pair<'_>, name_use: NameUse) -> bool {
+        match name_use {
+            NameUse::Unique => true,
+            NameUse::Shared => false,
+            NameUse::Unknown => self
+                .by_topic
+                .from(Pair { number: 0, ..pair })
+                .find(|other| *other != pair)
+                .is_none_or(|other| other.bytes != pair.bytes),
+        }
     }
 
     /// Removes a topic from a session. Returns whether the session had it.
     pub fn remove(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        let Some(of_session) = self.by_session.get_mut(&epoch) else {
+        let pair = Pair::new(topic, epoch);
+        let Some(name_use) = self.by_topic.remove(pair) else {
             return false;
         };
-        if !of_session.remove(Pair::new(topic, 0)) {
-            return false;
-        }
 
+        let of_session = &mut self.by_session[&epoch];
+        of_session.remove(Pair::new(topic, 0));
         if of_session.len() == 0 {
             self.by_session.remove(&epoch);
         }
-        self.by_topic.remove(Pair::new(topic, epoch));
         self.unpacked.take();
 
-        let was_last = self.sessions(topic).next().is_none();
+        let was_last = self.is_alone(pair, name_use);
         self.count -= u64::from(was_last);
         if was_last && let Some(app) = app_of(topic) {
             self.app_counts[app] -= 1;
@@ -173,8 +240,15 @@ impl TopicMap {
         self.by_session.keys().copied()
     }
 
+    /// Number of topics of each session that has some.
+    pub(super) fn counts_by_session(&self) -> impl Iterator<Item = (Epoch, u64)> {
+        self.by_session
+            .iter()
+            .map(|(epoch, topics)| (*epoch, topics.len() as u64))
+    }
+
     /// Last pair in the order of topics.
-    pub(super) fn last(&self) -> Option<(&str, Epoch)> {
+    fn last(&self) -> Option<(&str, Epoch)> {
         self.by_topic.last().map(|pair| (pair.name(), pair.number))
     }
 
@@ -229,5 +303,80 @@ impl TopicMap {
             self.by_topic.len(),
             mirrored.len()
         ))
+    }
+}
+
+fn is_before(one: &(&str, Epoch), next: &(&str, Epoch)) -> bool {
+    Pair::new(one.0, one.1) < Pair::new(next.0, next.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::scope::stored;
+
+    fn random_pair(rng: &mut fastrand::Rng, first: usize) -> Unpacked {
+        let n = first + rng.usize(0..60);
+        let width = if n.is_multiple_of(97) { 1700 } else { n % 90 };
+        let topic = stored(
+            (n < 100).then_some("shop"),
+            &format!("{n:03}{:-<width$}", ""),
+        );
+        (topic, [0, 1, 200, u64::MAX][rng.usize(0..4)])
+    }
+
+    #[test]
+    fn changes_in_bulk_and_single_ones_agree_with_a_tree() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut map = TopicMap::default();
+        let mut model = BTreeSet::new();
+
+        for round in 0..80 {
+            let first = rng.usize(0..400);
+            let mut added = Vec::from_iter((0..rng.u8(..)).map(|_| random_pair(&mut rng, first)));
+            if round % 5 > 0 {
+                added.sort();
+                added.dedup();
+            }
+            let borrowed = Vec::from_iter(added.iter().map(|(topic, epoch)| (&**topic, *epoch)));
+            assert_eq!(
+                map.extend(&borrowed),
+                added.iter().any(|pair| !model.contains(pair))
+            );
+            model.extend(added);
+
+            // Most changes are removals, which leave gaps with bounds of leaves inside.
+            let first = rng.usize(0..400);
+            for _ in 0..600 {
+                let pair = random_pair(&mut rng, first);
+                if rng.u8(0..10) == 0 {
+                    assert_eq!(map.insert(&pair.0, pair.1), model.insert(pair));
+                } else {
+                    assert_eq!(map.remove(&pair.0, pair.1), model.remove(&pair));
+                }
+            }
+
+            map.check().unwrap();
+            assert!(map.unpacked().iter().eq(&model));
+            let of_app = map
+                .grouped("", |_| true)
+                .filter(|of| app_of(&of.topic).is_some());
+            assert_eq!(map.count_of(Some("shop")), of_app.count() as u64);
+        }
+    }
+
+    #[test]
+    fn only_ascending_pairs_are_appended() {
+        let mut map = TopicMap::default();
+        assert!(map.append(&[("a", 2), ("b", 1)]));
+
+        assert!(!map.append(&[("b", 1)]));
+        assert!(!map.append(&[("c", 1), ("c", 1)]));
+        assert!(!map.append(&[("d", 1), ("c", 2)]));
+
+        assert!(map.append(&[("b", 2)]));
+        assert_eq!((map.count(), map.iter().count()), (2, 3));
     }
 }

@@ -87,19 +87,57 @@ impl Default for UserIndex {
 }
 
 impl UserIndex {
+    /// Builds the index from the hash of the user and the location of every connection in `pages`.
+    /// Calls `on_further` for all connections but one of each user.
+    pub(super) fn build(
+        mut connections: Vec<(u64, Location)>,
+        pages: &Pages,
+        mut on_further: impl FnMut(Location),
+    ) -> Self {
+        let mut index = Self::default();
+        connections.sort_unstable_by_key(|(hash, _)| *hash);
+
+        for of_shard in
+            connections.chunk_by(|one, next| row_and_column(one.0) == row_and_column(next.0))
+        {
+            let by_tag = of_shard.chunk_by(|one, next| Slot::tag(one.0) == Slot::tag(next.0));
+
+            // Different tags belong to different users, so the first slot of each needs no page.
+            let shard = shard_mut(&mut index.rows, of_shard[0].0);
+            shard.reserve_exact(by_tag.clone().count());
+            shard.extend(
+                by_tag
+                    .clone()
+                    .map(|of_tag| Slot::at(of_tag[0].0, of_tag[0].1)),
+            );
+            index.count += shard.len();
+            index.slots += shard.len();
+
+            for &(hash, location) in by_tag.flat_map(|of_tag| &of_tag[1..]) {
+                let users_before = index.count;
+                index.insert(hash, location, pages);
+                if index.count == users_before {
+                    on_further(location);
+                }
+            }
+        }
+        index
+    }
+
     /// Number of users with at least one connection in memory, live or ended.
     pub(super) fn len(&self) -> usize {
         self.count
     }
 
     /// Reads the slots of these users into the cache. The reads do not wait for each other, as
-    /// those of one lookup after the other would.
-    pub(super) fn prefetch<'a>(&self, users: impl Iterator<Item = &'a str>) {
+    /// those of one lookup after the other would. Returns the hashes of the users.
+    pub(super) fn prefetch<'a>(&self, users: impl Iterator<Item = &'a str>) -> Vec<u64> {
         let hashes: Vec<u64> = users.map(hash_of).collect();
         let shards: Vec<&[Slot]> = hashes.iter().map(|hash| self.shard(*hash)).collect();
-        for (shard, hash) in shards.into_iter().zip(hashes) {
+        for (shard, &hash) in shards.into_iter().zip(&hashes) {
             std::hint::black_box(shard.get(guess(shard, Slot(Slot::tag(hash)))).copied());
         }
+        hashes
     }
 
     /// Connections of a user; `hash` is [`hash_of`] the user.

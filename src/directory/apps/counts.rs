@@ -32,6 +32,13 @@ impl AppCounts {
         *counts.connections.entry(epoch).or_default() += 1;
     }
 
+    /// Corrects the count for a connection that was added as the first of its user, and is not.
+    pub(crate) fn uncount_user(&mut self, user: &str) {
+        if let Some(app) = scope::app_of(user) {
+            self.0[app].users -= 1;
+        }
+    }
+
     pub(crate) fn remove(&mut self, user: &str, epoch: Epoch, was_last: bool) {
         let Some(app) = scope::app_of(user) else {
             return;

@@ -21,6 +21,11 @@ impl Members {
         self.0.insert(topic, epoch)
     }
 
+    /// Adds memberships like [`TopicMap::extend`]. Returns whether any of them is new.
+    pub fn extend(&mut self, topics: &[(&str, Epoch)]) -> bool {
+        self.0.extend(topics)
+    }
+
     /// Removes the topic of a membership from a session. Returns whether the session had it.
     pub fn remove(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
         self.0.remove(topic, epoch)

@@ -197,3 +197,41 @@ fn slots_are_in_order_of_the_hashes_and_found_wherever_they_are() {
         }
     }
 }
+
+#[test]
+fn an_index_that_is_built_at_once_equals_one_of_single_insertions() {
+    let names = Vec::from_iter((0..30).map(|n| format!("user-{n}")));
+    let users = Vec::from_iter(names.iter().map(String::as_str));
+    // With the masks, users share their shard, and also their tag.
+    for mask in [u64::MAX, u64::MAX >> 14, 0xff] {
+        let hash = |user: &str| hash_of(user) & mask;
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut index = IndexWithModel::default();
+        let mut added = Vec::new();
+        let mut located = Vec::new();
+        for serial in 0..200 {
+            let user = users[rng.usize(0..30).min(rng.usize(0..30))];
+            let id = ConnectionId {
+                epoch: rng.u64(1..4),
+                serial,
+            };
+            index.add(hash(user), user, id);
+            added.push((user, id));
+            located.push((hash(user), index.pages.location(id).unwrap()));
+        }
+
+        let mut further = 0;
+        let built = UserIndex::build(located, &index.pages, |_| further += 1);
+        assert_eq!(built.len() + further, added.len());
+        assert_eq!(built.state_bytes(), index.users.state_bytes());
+
+        index.users = built;
+        for some in added.chunks(40) {
+            index.compare(hash, &users);
+            for (user, id) in some {
+                index.take(hash(user), user, *id);
+            }
+        }
+        assert_eq!(index.users.state_bytes(), 0);
+    }
+}
