@@ -316,10 +316,24 @@ impl State {
             live.connections += 1;
         }
 
-        if let Err(place) = before.binary_search(&id.epoch) {
-            let after = [&before[..place], &[id.epoch], &before[place..]].concat();
-            self.user_count.moved(&before, &after);
+        self.user_count.connected(&before, id.epoch);
+    }
+
+    /// Like [`Self::put`], for many connections of one session.
+    fn extend(&mut self, epoch: Epoch, connections: &[(ConnectionId, Arc<Connection>)]) {
+        if !self.sessions.contains_key(&epoch) {
+            return;
         }
+
+        let mut added = 0;
+        self.connections.extend(connections, |mut before| {
+            before.retain(|other| self.sessions.contains_key(other));
+            self.user_count.connected(&before, epoch);
+            added += 1;
+        });
+
+        let live = self.sessions.get_mut(&epoch).expect("the session is live");
+        live.connections += added;
     }
 
     fn remove(&mut self, id: ConnectionId) {
@@ -449,11 +463,9 @@ impl Writer {
     /// some of them before.
     pub(super) fn load_connections(&mut self, connections: &[(ConnectionId, Arc<Connection>)]) {
         self.change(|_, state| {
-            state
-                .connections
-                .prefetch(connections.iter().map(|(_, connection)| &*connection.user));
-            for (id, connection) in connections {
-                state.put(*id, connection);
+            for of_session in connections.chunk_by(|(one, _), (next, _)| one.epoch == next.epoch) {
+                let (first, _) = &of_session[0];
+                state.extend(first.epoch, of_session);
             }
         });
         self.loaded_to = self.loaded_to.max(connections.last().map(|(id, _)| *id));

@@ -39,10 +39,20 @@ impl HeldTopics {
 
     /// Adds topics and memberships of a snapshot, a page or a lookup. No member arrives by that.
     pub(super) fn load(&mut self, topics: &[(Arc<str>, Vec<Epoch>)]) {
+        let mut pairs = Vec::with_capacity(topics.len());
+        let mut memberships = Vec::new();
         for (topic, epochs) in topics {
-            for epoch in epochs {
-                self.set(topic, *epoch, true);
+            let of_topic = epochs.iter().map(|epoch| (&**topic, *epoch));
+            if Membership::of(topic).is_some() {
+                memberships.extend(of_topic);
+            } else {
+                pairs.extend(of_topic);
             }
+        }
+
+        self.sessions.extend(&pairs);
+        if self.members.extend(&memberships) {
+            self.changes.get_or_insert_default();
         }
     }
 

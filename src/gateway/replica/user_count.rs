@@ -42,6 +42,17 @@ impl UserCount {
         }
     }
 
+    /// Adds a connection in the session `epoch` to a user with connections in `before`.
+    pub(super) fn connected(&mut self, before: &[Epoch], epoch: Epoch) {
+        if before.is_empty() {
+            // The usual case needs no allocation.
+            self.moved(before, &[epoch]);
+        } else if let Err(place) = before.binary_search(&epoch) {
+            let after = [&before[..place], &[epoch], &before[place..]].concat();
+            self.moved(before, &after);
+        }
+    }
+
     /// Removes a session with all of its connections.
     pub(super) fn ended(&mut self, epoch: Epoch) {
         let touched: Vec<_> = self
