@@ -11,6 +11,7 @@
 //! While pushes are more frequent than such reads, the process confirms its view ahead of them, so
 //! that no push waits for a read.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use switchboard_directory::{Event, Reason, Revision};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -50,9 +52,29 @@ pub struct Reachability {
 /// Times from which every sender sees the latest changes.
 #[derive(Debug, Default)]
 struct UnseenChanges {
-    by_name: ExpiringMap<(Change, Arc<str>), Instant, Instant>,
+    /// Times by the hash of change and name. Equal hashes only make a confirmation wait longer.
+    by_name: ExpiringMap<u64, Instant, Instant>,
+    hashing: Hashing,
     /// Time for changes that can concern every name.
     all: Option<Instant>,
+}
+
+impl UnseenChanges {
+    /// Forgets the changes that every sender sees. Returns the time for those that are added now.
+    fn advance(&mut self) -> Instant {
+        let now = Instant::now();
+        while self.by_name.pop_expired(now).is_some() {}
+        now + VIEW_AGE_MAX
+    }
+
+    fn add(&mut self, change: Change, name: &str, seen_at: Instant) {
+        let key = self.key(change, name);
+        self.by_name.insert(key, seen_at, seen_at);
+    }
+
+    fn key(&self, change: Change, name: &str) -> u64 {
+        self.hashing.hash_one((change, name))
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -96,6 +118,9 @@ impl Load {
 impl Reachability {
     /// Records changes. Call this before reads show them.
     pub fn note(&self, events: &[Event]) {
+        let mut unseen = self.unseen.lock();
+        let seen_at = unseen.advance();
+
         for event in events {
             let (change, name) = match event {
                 Event::Opened {
@@ -111,22 +136,13 @@ impl Reachability {
                 Event::TopicJoined { topic, .. } => (Change::Joined, topic),
                 Event::TopicLeft { topic, .. } => (Change::Left, topic),
                 Event::SessionOpened { .. } | Event::SessionEnded { .. } => {
-                    self.unseen.lock().all = Some(Instant::now() + VIEW_AGE_MAX);
+                    unseen.all = Some(seen_at);
                     continue;
                 }
                 _ => continue,
             };
-            self.note_change(change, name);
+            unseen.add(change, name, seen_at);
         }
-    }
-
-    fn note_change(&self, change: Change, name: &Arc<str>) {
-        let now = Instant::now();
-        let by_name = &mut self.unseen.lock().by_name;
-        while by_name.pop_expired(now).is_some() {}
-
-        let seen_at = now + VIEW_AGE_MAX;
-        by_name.insert((change, Arc::clone(name)), seen_at, seen_at);
     }
 
     /// Whether senders may still see a session that has left this topic.
@@ -137,7 +153,9 @@ impl Reachability {
 
     /// Records that a node has said [`Self::was_just_left`] of a topic.
     pub fn note_left(&self, topic: &Arc<str>) {
-        self.note_change(Change::Left, topic);
+        let mut unseen = self.unseen.lock();
+        let seen_at = unseen.advance();
+        unseen.add(Change::Left, topic, seen_at);
     }
 
     /// Records that any name may have changed.
@@ -149,7 +167,7 @@ impl Reachability {
         let unseen = self.unseen.lock();
         unseen
             .by_name
-            .get(&(change, Arc::clone(name)))
+            .get(&unseen.key(change, name))
             .copied()
             .max(unseen.all)
     }
