@@ -54,6 +54,8 @@ pub(crate) struct ReplicatedDirectory {
     pub(crate) reachability: Reachability,
     pub(crate) waiters: Waiters,
     apply_rate: ApplyRate,
+    /// Sum of [`replay_cost`] since the last snapshot.
+    replay_cost: AtomicU64,
     /// Whether the latest entry had more than batches. A node without a majority relies on the keys
     /// and the rules on its disk.
     needs_commit_mark: AtomicBool,
@@ -112,6 +114,7 @@ impl ReplicatedDirectory {
             reachability: Reachability::default(),
             waiters: Waiters::default(),
             apply_rate: ApplyRate::default(),
+            replay_cost: AtomicU64::new(0),
             unstored: Lock::default(),
             session_ended: watch::Sender::default(),
             access_changed: watch::Sender::default(),
@@ -299,6 +302,22 @@ fn can_end_access(command: &Command) -> bool {
     )
 }
 
+/// Time to apply an entry of this length, as the bytes of a snapshot that load in the same time.
+/// The weights are measured at 300,000 connections with three topics each.
+fn replay_cost(entry: &Entry, length: usize) -> u64 {
+    const ENTRY: usize = 100;
+    const CHANGE: usize = 175;
+    // Reclaiming goes in order and makes no events.
+    const RECLAIMED: usize = 100;
+
+    let cost = |command: &Command| match command {
+        Command::Reclaim { .. } => command.size() * RECLAIMED,
+        _ => command.size() * CHANGE,
+    };
+    let commands: usize = entry.commands.iter().map(cost).sum();
+    (ENTRY + commands + length / 2) as u64
+}
+
 impl StateMachine for ReplicatedDirectory {
     fn apply(&self, index: Revision, data: &[u8], reply: Option<&mut Vec<u8>>) -> io::Result<()> {
         let began = Instant::now();
@@ -372,6 +391,8 @@ impl StateMachine for ReplicatedDirectory {
             self.needs_commit_mark.store(true, Ordering::Relaxed);
         }
 
+        self.replay_cost
+            .fetch_add(replay_cost(&entry, data.len()), Ordering::Relaxed);
         self.apply_rate.applied(
             entry.commands.iter().map(Command::size).sum(),
             began.elapsed(),
@@ -381,6 +402,10 @@ impl StateMachine for ReplicatedDirectory {
 
     fn needs_commit_mark(&self) -> bool {
         self.needs_commit_mark.swap(false, Ordering::Relaxed)
+    }
+
+    fn replay_cost(&self) -> u64 {
+        self.replay_cost.load(Ordering::Relaxed)
     }
 
     fn applied(&self, index: Revision) {
@@ -393,6 +418,7 @@ impl StateMachine for ReplicatedDirectory {
     }
 
     fn freeze(&self) -> Box<dyn FrozenState> {
+        self.replay_cost.store(0, Ordering::Relaxed);
         Box::new(FrozenDirectory(self.frozen()))
     }
 
@@ -420,6 +446,7 @@ impl StateMachine for ReplicatedDirectory {
         // Freeing a large state takes long, so it happens outside of the lock that readers wait
         // for.
         drop(former);
+        self.replay_cost.store(0, Ordering::Relaxed);
         self.hub.restart(index);
         Ok(())
     }
