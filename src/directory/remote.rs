@@ -228,9 +228,9 @@ mod tests {
         for n in 0..=u16::MAX {
             let socket = SocketAddr::from((Ipv4Addr::from(u32::from(n) * 65_537), n));
             assert_eq!(print(Remote::Socket(socket)), Some(socket.to_string()));
-            assert!(
-                matches!(Remote::of(Some(&socket.to_string())), Remote::Socket(read) if read == socket)
-            );
+
+            let text = socket.to_string();
+            assert!(matches!(Remote::of(Some(&text)), Remote::Socket(read) if read == socket));
         }
     }
 }
