@@ -31,8 +31,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
-use std::thread::sleep;
-use std::time::Duration;
 
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
@@ -40,7 +38,7 @@ const RTLD_NEXT: *mut c_void = -1isize as *mut c_void;
 /// Exit code of a process killed by SIGKILL.
 const GONE: c_int = 137;
 /// Interval in which a held call reads the rules again.
-const HOLD_INTERVAL: Duration = Duration::from_millis(10);
+const HOLD_INTERVAL_MS: u64 = 10;
 
 unsafe extern "C" {
     fn dlsym(handle: *mut c_void, name: *const c_char) -> *mut c_void;
@@ -71,7 +69,7 @@ enum Fault {
     Delay { milliseconds: u64, chance: f64 },
     Torn,
     Hold,
-    Slow { delay: Duration, bytes: usize },
+    Slow { milliseconds: u64, bytes: usize },
     Space(u64),
     Clock(i64),
     Drift(f64),
@@ -94,7 +92,7 @@ impl Rule {
             "torn" => Fault::Torn,
             "hold" => Fault::Hold,
             "slow" => Fault::Slow {
-                delay: Duration::from_millis(words.next()?.parse().ok()?),
+                milliseconds: words.next()?.parse().ok()?,
                 bytes: words.next()?.parse().ok()?,
             },
             "delay" => {
@@ -207,6 +205,11 @@ fn chance() -> f64 {
     ((x ^ (x >> 31)) >> 11) as f64 / (1u64 << 53) as f64
 }
 
+fn delay(milliseconds: u64) {
+    // SAFETY: the function takes a number.
+    unsafe { usleep((milliseconds * 1000) as c_uint) };
+}
+
 fn failed(errno: c_int) {
     // SAFETY: the C library gives every thread its own errno.
     unsafe { *__errno_location() = errno };
@@ -232,8 +235,7 @@ fn allowed(call: &str, fd: c_int) -> Result<bool, ()> {
             chance: part,
         }) => {
             if chance() < part {
-                // SAFETY: the function takes a number.
-                unsafe { usleep((milliseconds * 1000) as c_uint) };
+                delay(milliseconds);
             }
             Ok(true)
         }
@@ -335,9 +337,12 @@ writes! {
 fn throttle(fd: c_int, length: usize) -> usize {
     loop {
         match control().and_then(|control| control.fault("pread", || path_of(fd))) {
-            Some(Fault::Hold) => sleep(HOLD_INTERVAL),
-            Some(Fault::Slow { delay, bytes }) => {
-                sleep(delay);
+            Some(Fault::Hold) => delay(HOLD_INTERVAL_MS),
+            Some(Fault::Slow {
+                milliseconds,
+                bytes,
+            }) => {
+                delay(milliseconds);
                 return length.min(bytes);
             }
             _ => return length,
