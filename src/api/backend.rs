@@ -43,6 +43,9 @@ pub trait Backend: Send + Sync + 'static {
     /// Reason why the process must not answer for the cluster, as a sentence.
     fn shut_out(&self) -> Option<String>;
 
+    /// Progress of a process that loads the state of a directory node, as a sentence.
+    fn loading(&self) -> Option<String>;
+
     /// Key of a service, as this process knows it. Also works without a majority of the directory.
     ///
     /// # Errors

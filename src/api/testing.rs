@@ -544,6 +544,10 @@ impl Backend for TestBackend {
         }
     }
 
+    fn loading(&self) -> Option<String> {
+        None
+    }
+
     fn shut_out(&self) -> Option<String> {
         self.overrides.lock().unwrap().shut_out.clone()
     }
@@ -571,6 +575,9 @@ impl Backend for TestBackend {
     #[expect(clippy::too_many_lines, reason = "one arm for each variant")]
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
+            if request == DirectoryRequest::Loading {
+                return Ok(Answer::Loading(Vec::new()));
+            }
             if request.since() > 0 {
                 let answer = self.changed(request)?;
                 self.access_changes.send_replace(());

@@ -79,6 +79,10 @@ impl Backend for GatewayBackend {
         None
     }
 
+    fn loading(&self) -> Option<String> {
+        self.readiness.node_progress()
+    }
+
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
         self.directory.keys().key(hash)
     }
@@ -120,7 +124,10 @@ impl Backend for GatewayBackend {
             let within = self.settings.ask;
             // Operators ask for the status of the cluster to find a fault, so this answer must not
             // take long.
-            let within = if matches!(request, DirectoryRequest::Cluster) {
+            let within = if matches!(
+                request,
+                DirectoryRequest::Cluster | DirectoryRequest::Loading
+            ) {
                 within.min(CLUSTER_WITHIN)
             } else {
                 within

@@ -64,6 +64,10 @@ impl Readiness {
     /// # Errors
     /// The reason and the remedy, as a sentence.
     pub fn check(&self) -> Result<(), String> {
+        if let Some(progress) = self.node_progress() {
+            return Err(progress);
+        }
+
         let id = &self.settings.id;
         self.wants_clients().map_err(|unready| match unready {
             NotReady::NotLoaded | NotReady::Stale if self.replica.health.is_stale() => {
@@ -74,6 +78,13 @@ impl Readiness {
             }
             _ => format!("{unready}; {}", self.cause()),
         })
+    }
+
+    /// Progress of the directory node in this process, until that node has started.
+    pub(super) fn node_progress(&self) -> Option<String> {
+        let progress = self.settings.node_progress.as_ref()?;
+        let is_starting = progress.has_changed().is_ok();
+        is_starting.then(|| progress.borrow().clone())
     }
 
     /// Whether load balancers should send clients to this gateway. With a stale replica it still
@@ -105,7 +116,7 @@ impl Readiness {
         if !self.lease.is_held() {
             return Err(NotReady::Fenced);
         }
-        if self.replica.is_loaded() {
+        if self.replica.is_loaded() && self.node_progress().is_none() {
             Ok(())
         } else {
             Err(NotReady::NotLoaded)

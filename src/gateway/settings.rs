@@ -22,6 +22,7 @@ use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_store::StoreEngine;
 use switchboard_wire::peer::DEFAULT_CLUSTER;
+use tokio::sync::watch;
 
 use crate::tokens;
 pub use goim::GoimSettings;
@@ -101,6 +102,9 @@ pub struct Settings {
     pub tls: Option<Arc<PeerTls>>,
     /// Engine of the message store, `--message-store`.
     pub message_store: StoreEngine,
+    /// Progress of a directory node that starts in the same process, as a sentence. The gateway is
+    /// not ready before the sender is dropped.
+    pub node_progress: Option<watch::Receiver<String>>,
     /// Longest wait for the answer of the directory to an API request.
     pub ask: Duration,
     /// Deadline of the drain when the process is told to stop; the remaining clients are closed
@@ -304,6 +308,7 @@ impl Default for Settings {
             api: ApiLimits::default(),
             tls: None,
             message_store: StoreEngine::default(),
+            node_progress: None,
             ask: Duration::from_secs(5),
             drain: Duration::from_secs(10),
             drain_rate: 0,

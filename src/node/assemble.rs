@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::after_load::{TasksAfterLoad, after_short_load};
 use crate::api::backend::{NoSockets, NodeBackend};
 use crate::api::backups::Backups;
 use crate::api::topics::Topics;
@@ -92,7 +93,7 @@ pub(super) struct QueueReceivers {
 }
 
 impl Components {
-    /// Recovers the state from disk and takes part in the group.
+    /// Opens the log and takes part in the group. The state loads in the background.
     pub(super) async fn open(
         mut settings: Settings,
         api: SocketAddr,
@@ -126,11 +127,15 @@ impl Components {
 
         let machine = Arc::clone(&state);
         let connector = Connector(others.routes().clone());
-        let start = async move { Raft::start(raft_settings, machine, Arc::new(connector)).await };
-        offline::prepare_start(&settings.data_dir, settings.id, &process)?;
+        let label = Arc::clone(&process);
+        let start = async move {
+            offline::prepare_start(&raft_settings.data_dir, raft_settings.id, &label)?;
+            Raft::start(raft_settings, machine, Arc::new(connector)).await
+        };
         // Raft spawns its tasks on the runtime that starts it.
         let raft = threads.spawn(start).await.map_err(io::Error::other)?;
-        offline::note_messages(&settings.data_dir, raft.as_ref().err());
+        let is_given_up = raft.as_ref().is_err_and(offline::gives_up);
+        offline::note_messages(&settings.data_dir, is_given_up);
         let raft = raft?;
 
         let identity = Identity {
@@ -198,7 +203,7 @@ impl Components {
     }
 
     /// Starts all tasks of the node. The listeners end on `stop`, all others when the set is
-    /// dropped.
+    /// dropped. Only the listeners and the gauges meet a state that is not loaded yet.
     pub(super) fn run(
         self,
         queues: QueueReceivers,
@@ -252,7 +257,7 @@ impl Components {
             api: ProcessApi::new(router.clone().into(), limits.clone()),
         };
 
-        let mut tasks = JoinSet::new();
+        let mut tasks = TasksAfterLoad::new(raft());
         tasks.spawn(proposals::run(raft(), state(), queues.proposals, process()));
 
         // Leases share the thread of the log, so that busy cores delay no renewal.
@@ -289,18 +294,20 @@ impl Components {
         tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
-        tasks.spawn(self.gauges().run());
         tasks.spawn(hashes.run(process()));
         tasks.spawn(relay::keep_resolving(others.routes().clone(), state()));
-        tasks.spawn(members::keep_learning(raft(), others));
 
+        let mut tasks = tasks.into_set();
+        tasks.spawn(self.gauges().run());
+        tasks.spawn(members::keep_learning(raft(), others));
         tasks.spawn(listener.serve(peer, stop.clone()));
-        tasks.spawn(http::serve(api, router, limits, stop.clone()));
+        let serve_api = http::serve(api, router, limits, stop.clone());
+        tasks.spawn(after_short_load(raft(), serve_api));
         tasks
     }
 
     /// Starts the tasks of the message store.
-    fn run_store(&self, requests: &Requests, tasks: &mut JoinSet<()>) {
+    fn run_store(&self, requests: &Requests, tasks: &mut TasksAfterLoad) {
         tasks.spawn(self.store_upkeep().run());
         tasks.spawn(self.redis_sweeps());
         tasks.spawn(Arc::clone(&requests.mover).run());

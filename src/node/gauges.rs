@@ -7,9 +7,11 @@ use std::time::Duration;
 use metrics::{counter, gauge, histogram};
 use switchboard_api::pusher::signature::check_secret;
 use switchboard_api::{app_metrics, gauge_sets, telemetry};
+use switchboard_deadline::Deadline;
 use switchboard_directory::{ApiKey, Apps, Directory, scope};
 use switchboard_raft::{
-    Counters, DURATION_BOUNDS, Durations, Member, MemberRole, MemberState, NodeId, Raft, Role,
+    Counters, DURATION_BOUNDS, Durations, Loading, Member, MemberRole, MemberState, NodeId, Raft,
+    Role,
 };
 use switchboard_runtime::clock;
 
@@ -85,12 +87,29 @@ impl Gauges {
             }
             snapshot = status.snapshot;
 
-            self.show_directory();
-            apps = count_apps(&self.state.frozen(), &apps, &self.process);
             counters = self.show_log(&counters);
 
+            let loading = self.raft.loading();
+            self.show_load(loading);
+            if loading.is_some() {
+                // The counts of a partial state would look like a loss of connections.
+                let _ = Deadline::after(EVERY).limit(self.raft.loaded()).await;
+                continue;
+            }
+
+            self.show_directory();
+            apps = count_apps(&self.state.frozen(), &apps, &self.process);
             clock::tick(EVERY).await;
         }
+    }
+
+    fn show_load(&self, loading: Option<Loading>) {
+        let read = loading.map_or(0, |loading| loading.snapshot_read);
+        let applied = loading.map_or(0, |loading| loading.entries_applied);
+
+        self.set("switchboard_raft_loading", f64::from(loading.is_some()));
+        self.set("switchboard_raft_load_read_bytes", read as f64);
+        self.set("switchboard_raft_load_applied_entries", applied as f64);
     }
 
     fn set(&self, name: &'static str, value: f64) {
@@ -108,6 +127,9 @@ impl Gauges {
         };
         each("switchboard_raft_member_answering", &|member| {
             f64::from(answers(member))
+        });
+        each("switchboard_raft_member_loading", &|member| {
+            f64::from(member.loading)
         });
         each(
             "switchboard_raft_member_lag_entries",

@@ -19,8 +19,10 @@
 //! - A write is acknowledged only after it is committed and applied.
 //! - No clock reaches the state machine.
 //! - A session ends only by a log entry.
+//! - A state that is being loaded answers no request, and `after_load` holds back the tasks.
 //! - A watch never skips a change.
 
+mod after_load;
 mod api;
 mod app_secrets;
 mod app_upkeep;
@@ -62,6 +64,7 @@ pub use testing::{LoneFilter, LoneNode};
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,6 +117,7 @@ pub struct Node {
     /// Whether the node has seen the apps of its settings in the directory.
     pub has_apps: watch::Receiver<bool>,
     raft: Raft,
+    data_dir: PathBuf,
     readiness: Readiness,
     store: Arc<embedded::Host>,
     tasks: JoinSet<()>,
@@ -128,7 +132,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Binds both listeners, recovers the state from disk and takes part in the group until `stop`.
+    /// Binds both listeners, opens the log and takes part in the group until `stop`. The state
+    /// loads in the background, and [`Self::wait`] reports a damaged snapshot.
     ///
     /// # Errors
     /// If an address is in use, or the data directory is damaged or belongs to another node.
@@ -150,6 +155,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let api_address = api.address();
         let peer_address = peer.address();
+        let data_dir = settings.data_dir.clone();
         let threads = Threads::start(THREADS, "raft")?;
         let (parts, queues) =
             Components::open(settings, api_address, peer_address, threads.handle()).await?;
@@ -168,6 +174,7 @@ impl Node {
             peer: peer_address,
             has_apps,
             raft,
+            data_dir,
             readiness,
             store,
             tasks,
@@ -189,6 +196,9 @@ impl Node {
             () = self.stop.cancelled() => Ok(()),
             fatal = self.raft.stopped() => Err(fatal),
         };
+        if matches!(result, Err(raft::FatalReason::Load(_))) {
+            offline::note_messages(&self.data_dir, true);
+        }
 
         if result.is_ok() {
             // A planned stop hands over leadership, which saves an election. The listeners stay

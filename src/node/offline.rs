@@ -23,7 +23,7 @@ use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
 use crate::log::url_cipher::UrlCipher;
 use first_revision::FirstRevision;
 pub use messages::{MessageCarryover, MessageRescue, StoreFacts, former_with_messages, store_file};
-pub(crate) use messages::{note_messages, prepare_start};
+pub(crate) use messages::{gives_up, note_messages, prepare_start};
 
 /// Label of the metrics of a verb, which nobody reads.
 const PROCESS: &str = "offline";

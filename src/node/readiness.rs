@@ -10,7 +10,7 @@ use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
 use switchboard_runtime::random;
 
 use crate::log::view::NodeView;
-use crate::requests::members;
+use crate::requests::{loading, members};
 
 /// Age from which a view counts as unconfirmed. It is longer than an election, so that a change of
 /// leader makes no node unready.
@@ -46,7 +46,7 @@ impl Readiness {
     /// # Errors
     /// A sentence that says what the node waits for and what to do.
     pub fn check(&self) -> Result<(), String> {
-        if let Some(why) = members::shut_out(&self.raft) {
+        if let Some(why) = members::shut_out(&self.raft).or_else(|| self.loading()) {
             return Err(why);
         }
 
@@ -71,6 +71,16 @@ impl Readiness {
             Standing::Founding => founding(absentees),
             _ => without_quorum(&status, absentees),
         })
+    }
+
+    /// Progress of the running load of the state, as a sentence.
+    pub fn loading(&self) -> Option<String> {
+        loading::progress(&self.raft)
+    }
+
+    /// Waits until no load runs. A failed load ends the node instead.
+    pub async fn loaded(&self) {
+        self.raft.loaded().await;
     }
 
     /// Whether the node belongs to a founded cluster. Otherwise it waits for other nodes, which may
@@ -190,7 +200,7 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
 
     format!(
         "no leader: {answering} of {voters} voters answer{absent}, and {quorum} are enough to elect one; if that takes longer \
-         than seconds, see their logs: a leader may be unable to reach this node"
+         than seconds, see their logs: they may still load their state, or a leader may be unable to reach this node"
     )
 }
 
@@ -211,6 +221,7 @@ mod tests {
             state,
             short: None,
             matched: None,
+            loading: false,
         };
         let behind = Status {
             id: 1,

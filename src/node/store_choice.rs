@@ -39,7 +39,7 @@ fn fitness(member: &Member, committed: u64, awaits_vote: bool) -> Fitness {
 
     match (member.state, member.role) {
         (MemberState::Leader, _) => Fitness::Leader,
-        _ if !keeps_up || member.short.is_some() => Fitness::Unfit,
+        _ if !keeps_up || member.loading || member.short.is_some() => Fitness::Unfit,
         (MemberState::Following, MemberRole::Voter) => Fitness::Follower,
         (MemberState::Following, MemberRole::Learner) if !awaits_vote => Fitness::LastingLearner,
         _ => Fitness::Unfit,
@@ -223,6 +223,7 @@ mod tests {
                 state,
                 short: None,
                 matched,
+                loading: false,
             };
             assert_eq!(fitness(&member, 5000, awaits_vote), expected, "{member:?}");
         }

@@ -301,7 +301,12 @@ impl Directory {
     fn lane(&self, request: &DirectoryRequest) -> &'static str {
         match (request, &self.purpose) {
             (_, Purpose::Leases) => "leases",
-            (DirectoryRequest::Cluster | DirectoryRequest::StoreRestart, _) => "any node",
+            (
+                DirectoryRequest::Cluster
+                | DirectoryRequest::Loading
+                | DirectoryRequest::StoreRestart,
+                _,
+            ) => "any node",
             _ => "leader",
         }
     }

@@ -172,6 +172,8 @@ pub enum Answer {
     LastSeen(Vec<Option<u64>>),
     /// To `StoreRestart`, and to changes that move the embedded store. Since version 14.
     Store(super::store_copy::StoreAnswer),
+    /// To `Loading` and `LoadingMembers`: ids of nodes, in order. Since version 15.
+    Loading(Vec<u64>),
 }
 
 /// Users with their connections at one revision.

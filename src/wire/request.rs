@@ -12,7 +12,8 @@ use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
 use super::versions::{
-    APPS, KEPT_STORES, KEYS, REVOKES, SESSION_STREAMS, STORE_MOVES, STORED_MESSAGES,
+    APPS, KEPT_STORES, KEYS, LOADING_MEMBERS, REVOKES, SESSION_STREAMS, STORE_MOVES,
+    STORED_MESSAGES,
 };
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
@@ -22,8 +23,8 @@ const FIRST_VARIANTS: u8 = 17;
 /// Marker before the number of a variant that version 5 or a later one has added.
 pub const LATER_REQUEST: u8 = 127;
 
-/// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen` and
-/// `StoreRestart`; only the leader answers the others. A new variant goes to the end, and into
+/// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `StoreRestart`
+/// and `Loading`; only the leader answers the others. A new variant goes to the end, and into
 /// [`Self::since`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryRequest {
@@ -133,6 +134,11 @@ pub enum DirectoryRequest {
     /// Attaches a session, or ends it with its stream. Answered with `Changed`, or with `Gone` if
     /// the process has no such session.
     Attachment(AttachmentCommand),
+    /// Lists the members that load their state, as this node knows them, completed by the leader if
+    /// it can be reached. Since version 15.
+    Loading,
+    /// Lists the members that load their state, as the leader knows them. Since version 15.
+    LoadingMembers,
 }
 
 /// Requested change of a message rule or of the store.
@@ -160,6 +166,7 @@ impl DirectoryRequest {
             | Self::Change(GroupChange::RemoveKeepingStore { .. }) => STORE_MOVES,
             Self::Rule(_) => STORED_MESSAGES,
             Self::Attachment(_) => SESSION_STREAMS,
+            Self::Loading | Self::LoadingMembers => LOADING_MEMBERS,
             _ => 0,
         }
     }

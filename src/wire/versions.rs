@@ -73,3 +73,6 @@ pub const BINARY_PAYLOADS: u8 = 15;
 
 /// First version in which a gateway answers for some deliveries of a frame before the others.
 pub const EARLY_RESULTS: u8 = 15;
+
+/// First version in which a node names the members that load their state.
+pub const LOADING_MEMBERS: u8 = 15;

@@ -383,7 +383,8 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-pub(crate) const NODE_ARROWS: [(&str, &[&str]); 26] = [
+pub(crate) const NODE_ARROWS: [(&str, &[&str]); 27] = [
+    ("after_load", &[]),
     ("changes", &[]),
     ("metrics", &[]),
     ("log", &["changes", "metrics"]),
@@ -447,6 +448,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 26] = [
     (
         "assemble",
         &[
+            "after_load",
             "api",
             "app_secrets",
             "app_upkeep",

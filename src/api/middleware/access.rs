@@ -36,6 +36,9 @@ use crate::{AccessPolicy, Api, Error, KeyPolicy};
 /// Route that stays available if the process must not answer for the cluster.
 const ABOUT_ITSELF: &str = "/v1/info";
 
+/// Route that stays available during a load, because the members are no part of the state.
+const ABOUT_MEMBERS: &str = "/v1/cluster";
+
 /// Extension of a request that arrived over an authenticated link between processes. Such a
 /// request has all rights: the process that sent it has checked its caller.
 #[derive(Debug, Clone, Copy)]
@@ -62,6 +65,9 @@ pub(crate) async fn check(
     };
     let rule = &route.rule;
     if let Err(refused) = browsers::check(&api.limits, &parts) {
+        return refused.into_response();
+    }
+    if let Err(refused) = check_loaded(api, rule, &parts) {
         return refused.into_response();
     }
 
@@ -156,6 +162,25 @@ fn handle(
             Err(ended) => ended.applied(Applied::Unknown).into_response(),
         }
     })
+}
+
+/// Refuses requests that need the state while the process loads it. This precedes the check of the
+/// caller, because keys and apps are a part of the state.
+fn check_loaded(api: &Api, rule: &Rule, parts: &Parts) -> Result<(), Error> {
+    let Some(progress) = api.backend.loading() else {
+        return Ok(());
+    };
+
+    let needs_state = matches!(rule.access, Access::Role(_))
+        && ![ABOUT_ITSELF, ABOUT_MEMBERS].contains(&parts.uri.path());
+    // A watch with server-sent events reports its errors as events.
+    if !needs_state || sse::is_watch(parts) {
+        return Ok(());
+    }
+
+    Err(Error::new(ErrorCode::Unavailable, progress)
+        .applied(Applied::No)
+        .with("loading", true))
 }
 
 /// Refuses requests about the cluster if this process is excluded from it, such as a removed node.

@@ -9,7 +9,7 @@ use serde::Serialize;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_wire::http::Info;
-use switchboard_wire::http::{Cluster, ErrorCode};
+use switchboard_wire::http::{Cluster, ClusterReport, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -44,7 +44,7 @@ pub(crate) const OF_CLUSTER: &[Route] = &[Route {
     }
     .for_recovery(),
     parameters: &[parameter::OF_NODE],
-    answers: &[Success::json::<Cluster>(
+    answers: &[Success::json::<ClusterReport>(
         200,
         "Directory nodes as the answering process sees them.",
     )],
@@ -135,8 +135,21 @@ async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Respo
         return Ok(relayed);
     }
 
-    let cluster = cluster_of(&api).await?;
-    Ok(RevisionHeaders::revision(cluster.applied).json(StatusCode::OK, &cluster))
+    let (group, loading) = tokio::join!(cluster_of(&api), loading_members(&api));
+    let report = ClusterReport {
+        group: group?,
+        loading,
+    };
+    Ok(RevisionHeaders::revision(report.group.applied).json(StatusCode::OK, &report))
+}
+
+/// Members that are known to load their state. A node of an earlier release knows none.
+async fn loading_members(api: &Api) -> Vec<u64> {
+    let asked = api.backend.ask(DirectoryRequest::Loading);
+    match Deadline::after(api.limits.read_timeout).limit(asked).await {
+        Ok(Ok(Answer::Loading(members))) => members,
+        _ => Vec::new(),
+    }
 }
 
 /// Directory nodes as this process sees them.

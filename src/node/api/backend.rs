@@ -130,13 +130,17 @@ impl Backend for NodeBackend {
         members::shut_out(&self.requests.raft)
     }
 
+    fn loading(&self) -> Option<String> {
+        self.readiness.loading()
+    }
+
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
         self.check_keys_are_known()?;
         Ok(self.requests.state.read().key(hash).cloned())
     }
 
     fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>> {
-        if !self.readiness.can_not_catch_up() {
+        if self.loading().is_some() || !self.readiness.can_not_catch_up() {
             return None;
         }
         self.requests.state.read().key(hash).cloned()
@@ -211,6 +215,10 @@ impl Backend for NodeBackend {
 
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
         Box::pin(async move {
+            if let Some(progress) = self.loading() {
+                return Err(FeedError::Unavailable(progress));
+            }
+
             // A feed from now on needs this, too: a node that lags would show old changes.
             self.view
                 .linearize()

@@ -520,6 +520,12 @@ fn a_move_of_the_store_keeps_its_form_and_the_generation() {
 }
 
 #[test]
+fn the_loading_members_of_version_15_keep_their_form() {
+    let requests = [DirectoryRequest::Loading, DirectoryRequest::LoadingMembers];
+    check("loading-15.hex", &[(requests, Answer::Loading(vec![2, 3]))]);
+}
+
+#[test]
 fn the_rules_of_version_13_keep_their_form() {
     let requests = [
         RuleRequest::Put(rule("rooms")),

@@ -23,7 +23,8 @@ use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::net::{self, Listener, ReadHalf, WriteHalf};
 use switchboard_runtime::own_wakes;
 use switchboard_store::embedded;
-use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term};
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term, WatchFrame};
 use switchboard_wire::request::{DirectoryRequest, RequestFrame};
 use switchboard_wire::versions::STORED_MESSAGES;
 use tokio::runtime::Handle;
@@ -34,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::leases::crash_detection::{LinkSessions, Suspects};
-use crate::requests::{Requests, StartedRequest};
+use crate::requests::{Requests, StartedRequest, loading};
 use relay::{Relay, RelayRequest};
 use watch::Watches;
 
@@ -173,12 +174,12 @@ impl PeerListener {
         }
     }
 
-    /// Id of this node's cluster, and the revision that this node has applied.
+    /// Id of this node's cluster, and the revision that this node has applied or loads.
     fn cluster(&self) -> Option<ClusterMark> {
         let status = self.raft.status();
         status.cluster_id.map(|id| ClusterMark {
             id,
-            revision: status.applied,
+            revision: status.applied.max(status.snapshot.unwrap_or(0)),
         })
     }
 
@@ -220,7 +221,10 @@ impl PeerListener {
                 })
                 .await
             }
-            Purpose::Watch(start) => self.watches.serve(start, version, reader, writer).await,
+            Purpose::Watch(start) => match loading::progress(&self.raft) {
+                Some(progress) => refuse_watch(writer, progress).await,
+                None => self.watches.serve(start, version, reader, writer).await,
+            },
             Purpose::Relay {
                 to,
                 hops,
@@ -327,6 +331,12 @@ impl PeerListener {
             }
         }
     }
+}
+
+/// Ends a watch before it has begun, so that the watcher asks another node.
+async fn refuse_watch(mut writer: WriteHalf, why: String) -> io::Result<()> {
+    let ended = WatchMessage::Directory(WatchFrame::Ended { why });
+    framed::write(&mut writer, &ended).await
 }
 
 /// Completes the request with this number, for a caller that speaks this version.

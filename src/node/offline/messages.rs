@@ -117,13 +117,17 @@ pub(crate) fn prepare_start(
     })
 }
 
+/// Whether the error tells the operator to give up the data directory.
+pub(crate) fn gives_up(failure: &raft::StartError) -> bool {
+    matches!(
+        failure,
+        raft::StartError::Damaged(_) | raft::StartError::Removed(..)
+    )
+}
+
 /// Warns of messages that a start has left behind: those of a removed member, and those in a data
 /// directory that the operator is told to give up.
-pub(crate) fn note_messages(data_dir: &Path, failure: Option<&raft::StartError>) {
-    let is_given_up = matches!(
-        failure,
-        Some(raft::StartError::Damaged(_) | raft::StartError::Removed(..))
-    );
+pub(crate) fn note_messages(data_dir: &Path, is_given_up: bool) {
     let own = (is_given_up && store_file(data_dir).is_some()).then(|| data_dir.to_owned());
 
     for dir in own.into_iter().chain(former_with_messages(data_dir)) {

@@ -2,6 +2,7 @@
 
 mod attachments;
 pub(super) mod find;
+pub(super) mod loading;
 pub(super) mod members;
 mod new_names;
 mod refusal_quota;
@@ -101,6 +102,7 @@ impl Requests {
         if let Some(why) = members::shut_out(&self.raft) {
             return Err(Failure::ShutOut { why });
         }
+        self.check_loaded(&request)?;
 
         let body = self.with_sealed_secret(request);
         self.upgrade_format_for_long_names(&body)?;
@@ -268,6 +270,8 @@ impl Requests {
             DirectoryRequest::Leases => self.remaining_leases().await,
             DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_with_leader_view().await)),
             DirectoryRequest::Members => self.members(),
+            DirectoryRequest::Loading => Ok(self.loading_with_leader_view().await),
+            DirectoryRequest::LoadingMembers => self.loading_members(),
             DirectoryRequest::Change(GroupChange::Remove { id }) => {
                 self.remove_with_store(id, Loss::OfDeadStore, version).await
             }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_runtime::net::is_name_of;
 use switchboard_wire::http::{
-    AddMemberBody, Cluster, KEEP_MESSAGES_HEADER, LeaderAnswer, Member, MemberAnswer,
-    MemberRemoved, MemberRole, TransferLeaderBody,
+    AddMemberBody, Cluster, ClusterReport, KEEP_MESSAGES_HEADER, LeaderAnswer, Member,
+    MemberAnswer, MemberRemoved, MemberRole, TransferLeaderBody,
 };
 use tokio::time::{Instant, sleep};
 
@@ -272,8 +272,8 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let client = ApiClient::new(api)?;
     let answer = client.get("/v1/cluster").await?;
-    let cluster: Cluster = match answer.parse("members list") {
-        Ok(cluster) => cluster,
+    let ClusterReport { group, loading } = match answer.parse("members list") {
+        Ok(report) => report,
         Err(error) => {
             api.output.body(&answer.body)?;
             return Err(error);
@@ -285,8 +285,8 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
         .body(&store_state::added_to(&answer.body, &store))?;
 
     if api.output.is_text() {
-        print::line(votes(&cluster).as_bytes())?;
-        show(&cluster, api.output)?;
+        print::line(votes(&group).as_bytes())?;
+        show(&group, &loading, api.output)?;
         store_state::show(&store)?;
     }
     Ok(())
@@ -312,8 +312,12 @@ pub(super) fn votes(cluster: &Cluster) -> String {
     )
 }
 
-/// Prints a table of the members.
-pub(super) fn show(cluster: &Cluster, output: OutputOptions) -> Result<(), CommandError> {
+/// Prints a table of the members, and a line for each that is `loading` or short of space.
+pub(super) fn show(
+    cluster: &Cluster,
+    loading: &[u64],
+    output: OutputOptions,
+) -> Result<(), CommandError> {
     let columns = [
         "id", "role", "state", "applied", "last log", "lag", "peer", "api",
     ];
@@ -334,6 +338,14 @@ pub(super) fn show(cluster: &Cluster, output: OutputOptions) -> Result<(), Comma
     table.show()?;
 
     for member in &cluster.members {
+        if loading.contains(&member.id) {
+            let effect = if member.role == "voter" {
+                "it counts for the majority, but neither serves nor leads yet"
+            } else {
+                "it does not serve yet"
+            };
+            print::line(format!("node {} loads its state: {effect}", member.id).as_bytes())?;
+        }
         if let Some(free) = member.short_of_space {
             let free = bytesize::ByteSize(free);
             let short = format!(
@@ -476,13 +488,21 @@ async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
     loop {
         // The request fails during a change of leader. That is temporary, or `STUCK_AFTER` ends the
         // wait.
-        let cluster = client
+        let report = client
             .get("/v1/cluster")
             .await
-            .and_then(|answer| answer.parse::<Cluster>("members add"));
-        let member = cluster
-            .ok()
-            .and_then(|cluster| cluster.members.into_iter().find(|member| member.id == id));
+            .and_then(|answer| answer.parse::<ClusterReport>("members add"))
+            .ok();
+        let is_loading = report
+            .as_ref()
+            .is_some_and(|report| report.loading.contains(&id));
+        let member = report.and_then(|report| {
+            report
+                .group
+                .members
+                .into_iter()
+                .find(|member| member.id == id)
+        });
         let lag = match &member {
             Some(member) if member.state != "unknown" => member.lag,
             _ => None,
@@ -493,16 +513,21 @@ async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
             least_lag = lag;
             last_progress = Instant::now();
         }
-
-        if shows_progress {
-            let lag = lag.map_or_else(
-                || String::from("it does not answer yet"),
-                |lag| format!("{lag} entries to go"),
-            );
-            print::progress(&format!("node {id} catches up: {lag}"));
+        // A large state takes minutes to load, in which the lag stays as it is.
+        if is_loading && lag.is_some() {
+            last_progress = Instant::now();
         }
 
-        let done = lag.is_some_and(|lag| lag <= LAG_MAX);
+        if shows_progress {
+            let rest = match lag {
+                None => String::from("it does not answer yet"),
+                Some(_) if is_loading => String::from("it loads its state"),
+                Some(lag) => format!("{lag} entries to go"),
+            };
+            print::progress(&format!("node {id} catches up: {rest}"));
+        }
+
+        let done = !is_loading && lag.is_some_and(|lag| lag <= LAG_MAX);
         let stuck = last_progress.elapsed() > STUCK_AFTER;
         if shows_progress && (done || stuck) {
             print::note("");

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use clap::ValueEnum;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_wire::http::{ErrorBody, Gateways};
+use switchboard_wire::http::{ClusterReport, ErrorBody, Gateways};
 use tokio::time::sleep;
 
 use super::answer::Answer;
@@ -30,6 +30,8 @@ pub enum Readiness {
     Ready,
     /// The same, and a gateway accepts clients
     Clients,
+    /// As `ready`, and every directory node has loaded its state and caught up
+    Nodes,
 }
 
 /// Reason why the cluster is not ready.
@@ -163,7 +165,38 @@ async fn check_at(
             "no gateway accepts clients",
         )));
     }
+    if wanted == Readiness::Nodes {
+        check_nodes(client, api, list.revision).await?;
+    }
     Ok(())
+}
+
+/// Checks that every member serves `revision`. Each speaks for itself, because a leader of an
+/// earlier release can't tell a load.
+async fn check_nodes(client: &ApiClient, api: &str, revision: u64) -> Result<(), NotReady> {
+    let members = cluster_at(client, api, "/v1/cluster").await?.group.members;
+    for id in members.iter().map(|member| member.id) {
+        let path = format!("/v1/cluster?directory_node={id}");
+        let ClusterReport { group, loading } = cluster_at(client, api, &path).await?;
+
+        let obstacle = if group.node != Some(id) {
+            "does not answer at its address"
+        } else if loading.contains(&id) {
+            "loads its state"
+        } else if group.leader.is_none() || group.applied < revision {
+            "has not caught up"
+        } else {
+            continue;
+        };
+        return Err(NotReady::Transient(format!("node {id} {obstacle}")));
+    }
+    Ok(())
+}
+
+async fn cluster_at(client: &ApiClient, api: &str, path: &str) -> Result<ClusterReport, NotReady> {
+    let answer = client.get_at(api, path, ANSWER_TIMEOUT).await;
+    let answer = answer.map_err(|error| NotReady::Transient(error.to_string()))?;
+    serde_json::from_slice(&answer.body).map_err(|_| NotReady::Transient(reason(api, &answer)))
 }
 
 /// Reason in an answer, or else its status.

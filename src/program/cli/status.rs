@@ -8,7 +8,9 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_api::nodes::X_NODE;
 use switchboard_runtime::net::http::ClientError;
-use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, Member, MessageStoreReport, Stats};
+use switchboard_wire::http::{
+    Cluster, ClusterReport, ErrorBody, ErrorCode, Member, MessageStoreReport, Stats,
+};
 
 use super::answer::Answer;
 use super::http::{ApiClient, explain};
@@ -30,6 +32,7 @@ const EXAMPLES: &str = r#"Examples:
   switchboard status
   switchboard status --wait --timeout 30s       # for scripts: wait until the cluster is ready
   switchboard status --wait=clients             # the same, and a gateway accepts clients
+  switchboard status --wait=nodes --timeout 30m # before the next restart: every node serves
   switchboard status --api https://a.example --key-file ops.key -o yaml"#;
 
 /// Arguments of `status`.
@@ -71,6 +74,7 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
 
     if let Some(probe) = probe {
         probe.correct(&mut found.cluster);
+        found.loading.clone_from(&probe.loading);
         args.api
             .output
             .body(&probe.json(&found.body, &found.cluster))?;
@@ -102,6 +106,8 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
 struct GroupReport {
     api: String,
     cluster: Cluster,
+    /// Members that load their state.
+    loading: Vec<u64>,
     body: Vec<u8>,
     /// Whether a majority has confirmed the answer.
     is_confirmed: bool,
@@ -175,12 +181,16 @@ async fn fetch_report(
         return Err(CommandError::new(Exit::NoQuorum, why));
     }
 
-    let cluster: Cluster = answer.parse("status")?;
+    let ClusterReport {
+        group: cluster,
+        loading,
+    } = answer.parse("status")?;
     // Between two leaders there is none, even if a majority confirmed the process before.
     let is_confirmed = is_confirmed && cluster.leader.is_some();
     Ok(GroupReport {
         api: api.to_owned(),
         cluster,
+        loading,
         body: answer.body.to_vec(),
         is_confirmed,
     })
@@ -199,6 +209,11 @@ fn unavailable(answer: &Answer) -> Option<String> {
     let body: ErrorBody = serde_json::from_slice(&answer.body).ok()?;
     matches!(body.error.code, ErrorCode::Unavailable | ErrorCode::Timeout)
         .then_some(body.error.message)
+}
+
+/// Whether this is the body of an error of a node that loads its state.
+fn is_loading(body: &[u8]) -> bool {
+    serde_json::from_slice::<Value>(body).is_ok_and(|body| body["loading"] == true)
 }
 
 async fn show(
@@ -234,7 +249,7 @@ async fn show(
 
     store_state::show(store)?;
     print::line(b"")?;
-    members::show(cluster, output)
+    members::show(cluster, &found.loading, output)
 }
 
 /// Reason why the process at the address of a member is not that member, as after a lost disk.
@@ -268,6 +283,8 @@ struct VoterCount {
 /// Result of a request of this command to every member.
 struct MemberProbe {
     absentees: Vec<AbsentMember>,
+    /// Members that answer, and load their state.
+    loading: Vec<u64>,
     /// API of a member whose state a majority confirms.
     confirmed_by: Option<String>,
 }
@@ -279,11 +296,13 @@ impl MemberProbe {
             .iter()
             .map(|member| client.get_at_node(member, LINEARIZABLE_PATH, ANSWER_TIMEOUT));
         let mut absentees = Vec::new();
+        let mut loading = Vec::new();
         let mut confirmed_by = None;
 
         for (member, answer) in cluster.members.iter().zip(join_all(asked).await) {
             let id = member.id;
             match answer {
+                Ok(answer) if is_loading(&answer.body) => loading.push(id),
                 Ok(answer) if answer.headers.contains_key(X_NODE) => {}
                 Ok(answer) if answer.status.is_success() => confirmed_by = Some(member.api.clone()),
                 Ok(_) => {
@@ -300,6 +319,7 @@ impl MemberProbe {
 
         Self {
             absentees,
+            loading,
             confirmed_by,
         }
     }
@@ -340,6 +360,7 @@ impl MemberProbe {
     fn json(&self, body: &[u8], cluster: &Cluster) -> Vec<u8> {
         let mut body: Value = serde_json::from_slice(body).unwrap_or_default();
         body["leader"] = Value::Null;
+        body["loading"] = self.loading.clone().into();
         body["has_quorum"] = false.into();
         body["voters_answering"] = self.voters(cluster).answering.into();
 

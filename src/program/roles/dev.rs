@@ -84,7 +84,11 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
         secrets_dir.as_deref(),
         authenticates_clients,
     )?;
-    let (nodes, node_supervisors) = start(nodes).await?;
+    let (nodes, node_supervisors) = tokio::select! {
+        started = start(nodes) => started?,
+        // Only an existing log takes long to open. The dropped start kills its processes.
+        () = shutdown.stop.cancelled(), if args.data_dir.is_some() => return Ok(()),
+    };
     let (gateways, gateway_supervisors) = start(gateways).await?;
     let cluster = Cluster::new(nodes, gateways);
 

@@ -51,7 +51,12 @@ pub(super) async fn serve(
     };
     tasks.spawn(upkeep.keep_current(Arc::clone(&shutdown.reload)));
 
-    let node = start(settings, shutdown.stop.child_token()).await?;
+    // A start that is given up leaves the files as a crash would.
+    let starting = start(settings, shutdown.stop.child_token());
+    let Some(started) = shutdown.stop.run_until_cancelled(starting).await else {
+        return Ok(());
+    };
+    let node = started?;
     tracing::info!(node = %id, api = %node.api, peer = %node.peer, "this directory node listens");
 
     let mut line = ReadyLine {
@@ -77,7 +82,12 @@ pub(super) async fn serve(
         check,
         move |ready| print(&mut line, ready),
     );
-    tasks.spawn(shutdown.run_until_stop(report));
+    let readiness = node.readiness();
+    tasks.spawn(shutdown.run_until_stop(async move {
+        // Scripts take the first line as the sign of a sound data directory.
+        readiness.loaded().await;
+        report.await;
+    }));
 
     tokio::select! {
         ended = node.wait() => ended.map_err(failed),

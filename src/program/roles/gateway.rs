@@ -35,6 +35,7 @@ pub(super) async fn serve(
     mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
 ) -> Result<(), CommandError> {
     let id = settings.id.clone();
+    let node_progress = settings.node_progress.clone();
     let credentials = settings.pusher_only || settings.asks_who_clients_are();
 
     let mut tasks = JoinSet::new();
@@ -80,7 +81,13 @@ pub(super) async fn serve(
         move || readiness.check(),
         move |ready| print(&mut line, ready),
     );
-    tasks.spawn(shutdown.run_until_stop(report));
+    tasks.spawn(shutdown.run_until_stop(async move {
+        // Scripts take the first line as the sign of a sound data directory.
+        if let Some(mut progress) = node_progress {
+            while progress.changed().await.is_ok() {}
+        }
+        report.await;
+    }));
 
     gateway.wait().await.map_err(failed)
 }

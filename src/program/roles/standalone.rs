@@ -1,6 +1,7 @@
 //! Process with a directory node and a gateway: a whole installation on one machine.
 //!
 //! The gateway starts after the node and ends before it, so that it can open and end its session.
+//! During a long load of the node, the gateway runs already, and answers with the progress.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, absolute};
@@ -11,9 +12,10 @@ use switchboard_api::telemetry;
 use switchboard_deadline::Deadline;
 use switchboard_directory::KeyHash;
 use switchboard_gateway::{self as gateway, CLIENT_PATH};
-use switchboard_node::{self as node, Node};
+use switchboard_node::{self as node, Node, Readiness};
 use switchboard_runtime::net::Listener;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -23,15 +25,50 @@ use crate::config::StandaloneArgs;
 use crate::installation::{is_data_dir, keep_or_write, new_secret, standalone_node_dir};
 use crate::shutdown::Shutdown;
 
-/// Longest wait for the node to store the first key and the apps. After that, the gateway starts
-/// without them, and its health check says what it waits for.
+/// Longest wait of the gateway for a node that loads its state.
+const SHORT_LOAD: Duration = Duration::from_millis(250);
+
+/// Longest wait for the loaded node to store the first key and the apps. After that, the gateway
+/// goes on without them, and its health check says what it waits for.
 const PREPARED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Interval between checks in that time.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Check whether the state has what the settings of the node put there.
-type IsPrepared = Box<dyn Fn() -> bool + Send + Sync>;
+/// Progress of the node between its load and the end of that wait.
+const PREPARING: &str = "the directory node stores the first key and the apps; wait for it";
+
+/// Node whose log is open.
+struct StartingNode {
+    readiness: Readiness,
+    first_key: Option<KeyHash>,
+    has_apps: watch::Receiver<bool>,
+}
+
+impl StartingNode {
+    /// Reports the progress until the first key and the apps work, so that they do when the gateway
+    /// is ready.
+    async fn report(self, progress: watch::Sender<String>) {
+        while let Some(loading) = self.readiness.loading() {
+            progress.send_replace(loading);
+            sleep(POLL_INTERVAL).await;
+        }
+
+        progress.send_replace(PREPARING.to_owned());
+        let deadline = Deadline::after(PREPARED_WITHIN);
+        while !self.is_prepared() && !deadline.has_passed() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether the state has what the settings of the node put there.
+    fn is_prepared(&self) -> bool {
+        let has_key = self
+            .first_key
+            .is_none_or(|key| self.readiness.knows_first_key(&key));
+        has_key && *self.has_apps.borrow()
+    }
+}
 
 /// Runs both roles until a signal ends them, or one of them fails.
 ///
@@ -80,12 +117,12 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     };
     let gateway = async {
         let _stop_node_on_return = node_shutdown.stop.clone().drop_guard();
-        let may_start = tokio::select! {
-            may_start = wait_for_node(has_started) => may_start,
-            () = shutdown.stop.cancelled() => false,
-            () = shutdown.kill.cancelled() => false,
+        of_gateway.node_progress = tokio::select! {
+            progress = wait_for_node(has_started, &mut tasks) => progress,
+            () = shutdown.stop.cancelled() => None,
+            () = shutdown.kill.cancelled() => None,
         };
-        if may_start {
+        if of_gateway.node_progress.is_some() {
             super::gateway::serve(of_gateway, &gateway_shutdown, print).await
         } else {
             Ok(())
@@ -126,7 +163,7 @@ async fn start_node(
     api: Listener,
     peer: Listener,
     stop: CancellationToken,
-    started: oneshot::Sender<IsPrepared>,
+    started: oneshot::Sender<StartingNode>,
 ) -> Result<Node, CommandError> {
     let dir = settings.data_dir.clone();
     let first_key = settings.first_key.as_ref().map(|key| key.hash);
@@ -143,29 +180,34 @@ async fn start_node(
         )));
     }
 
-    let readiness = node.readiness();
-    let has_apps = node.has_apps.clone();
-    let is_stored =
-        move |key: Option<&KeyHash>| key.is_none_or(|key| readiness.knows_first_key(key));
     // The receiver is gone if the process ends already.
-    let _ = started.send(Box::new(move || {
-        is_stored(first_key.as_ref()) && *has_apps.borrow()
-    }));
+    let _ = started.send(StartingNode {
+        readiness: node.readiness(),
+        first_key,
+        has_apps: node.has_apps.clone(),
+    });
     Ok(node)
 }
 
-/// Waits until the first key and the apps work, so that they do when the gateway is ready. Returns
-/// `false` if the node did not start.
-async fn wait_for_node(has_started: oneshot::Receiver<IsPrepared>) -> bool {
-    let Ok(is_prepared) = has_started.await else {
-        return false;
-    };
+/// Waits until the node is prepared, or its load turns out to be long. Returns its progress, or
+/// `None` if the node did not start.
+async fn wait_for_node(
+    has_started: oneshot::Receiver<StartingNode>,
+    tasks: &mut JoinSet<()>,
+) -> Option<watch::Receiver<String>> {
+    let node = has_started.await.ok()?;
+    let _ = Deadline::after(SHORT_LOAD)
+        .limit(node.readiness.loaded())
+        .await;
 
-    let deadline = Deadline::after(PREPARED_WITHIN);
-    while !is_prepared() && !deadline.has_passed() {
-        sleep(POLL_INTERVAL).await;
+    let (sender, progress) = watch::channel(String::new());
+    if let Some(loading) = node.readiness.loading() {
+        sender.send_replace(loading);
+        tasks.spawn(node.report(sender));
+    } else {
+        node.report(sender).await;
     }
-    true
+    Some(progress)
 }
 
 /// Printer of the lines of the gateway as those of the process, after a text for people.

@@ -37,6 +37,8 @@ export interface Member {
   applied: number | null;
   lag: number | null;
   short_of_space: number | null;
+  /** Set by the console, from `loading` of the cluster. */
+  isLoading?: boolean;
 }
 
 /** `GET /v1/cluster` */
@@ -49,6 +51,7 @@ export interface Cluster {
   changing: boolean;
   applied: number;
   members: Member[];
+  loading: number[];
 }
 
 export interface Gateway {

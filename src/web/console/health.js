@@ -107,6 +107,16 @@ export function stateOf(gateway) {
 }
 
 /**
+ * Members, with a mark on those that answer and load their state.
+ *
+ * @param {Cluster} cluster
+ * @returns {Member[]}
+ */
+export function membersOf({ members, loading }) {
+  return members.map((member) => ({ ...member, isLoading: loading.includes(member.id) && !isSilent(member) }));
+}
+
+/**
  * State of a directory node in words, with its level.
  *
  * @param {Member} member
@@ -118,6 +128,9 @@ export function stateOfNode(member) {
   }
   if (member.short_of_space !== null) {
     return { level: 'warn', text: `${member.state}, disk full` };
+  }
+  if (member.isLoading) {
+    return { level: 'warn', text: `${member.state}, loading` };
   }
   if (member.state === 'candidate') {
     return { level: 'warn', text: 'looks for a majority' };
@@ -139,11 +152,15 @@ export function stateOfNode(member) {
 export function ofDirectory(cluster, store) {
   const silent = cluster.members.filter(isSilent);
   const holder = silent.find(({ id }) => id === nodeOfStore(store));
+  if (!hasMajority(cluster) && cluster.loading.length > 0) {
+    const remedy = 'Nodes load their state, and can lead only after that. “switchboard status” shows which ones run.';
+    return [{ ...ofLostMajority(cluster, holder), remedy }];
+  }
   if (!hasMajority(cluster)) {
     return [ofLostMajority(cluster, holder), ...(holder ? [] : ofStore(store))];
   }
 
-  const others = cluster.members.flatMap(ofNode);
+  const others = membersOf(cluster).flatMap(ofNode);
   if (holder && isStoreDown(store)) {
     return [ofSilentStore(cluster, holder), ...others];
   }
@@ -250,6 +267,13 @@ function ofNode(member) {
   if (member.short_of_space !== null) {
     const text = `${size(member.short_of_space)} are free, so the node takes no new entries.`;
     return [{ level: 'warn', title: `The disk of node ${member.id} is full`, text, remedy: 'Free some space.', path }];
+  }
+
+  if (member.isLoading) {
+    const vote = member.role === 'voter' ? ' It counts for the majority, but can’t lead.' : '';
+    const text = `The node serves no requests yet.${vote}`;
+    const remedy = 'Wait before you restart another node.';
+    return [{ level: 'warn', title: `Node ${member.id} loads its state`, text, remedy, path }];
   }
 
   if (member.state !== 'unknown' && (member.lag ?? 0) > LAG_MAX) {
@@ -419,14 +443,15 @@ function ofProcess({ unready, warning, ageMs }) {
 }
 
 /**
- * Processes that report no results of pushes, although they run. A silent node, and a silent or
- * lost gateway, have their own findings.
+ * Processes that report no results of pushes, although they run. A silent or loading node, and a
+ * silent or lost gateway, have their own findings.
  *
  * @param {Pick<Snapshot, 'cluster' | 'stats'>} snapshot
  * @param {PushStats | Error | null} pushes
  */
 export function unreported({ cluster, stats }, pushes) {
-  const silent = new Set(cluster.members.filter(isSilent).map(({ id }) => `node ${id}`));
+  const absent = membersOf(cluster).filter((member) => isSilent(member) || member.isLoading);
+  const silent = new Set(absent.map(({ id }) => `node ${id}`));
   const running = new Set(stats?.gateways.filter((one) => silence(one) === null).map(({ id }) => `gateway ${id}`));
   const missing = pushes === null || pushes instanceof Error ? [] : pushes.unknown;
   return missing.filter((name) => (name.startsWith('gateway ') ? running.has(name) : !silent.has(name)));

@@ -72,6 +72,23 @@ pub struct ReconnectBackoff {
 }
 
 /// Answer to `GET /v1/cluster`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "Cluster")
+)]
+pub struct ClusterReport {
+    /// Members and leader.
+    #[serde(flatten)]
+    pub group: Cluster,
+    /// Ids of the members that are known to load their state. Such a voter counts for the majority,
+    /// but serves no request and can't lead.
+    #[serde(default)]
+    pub loading: Vec<u64>,
+}
+
+/// Members and leader in the answer to `GET /v1/cluster`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Cluster {

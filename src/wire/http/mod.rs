@@ -40,8 +40,8 @@ pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};
 pub use call::{CallBody, CallResponse, HandlerError};
 pub use cluster::{
-    AddMemberBody, Cluster, Gateway, GatewayList, Gateways, Info, LeaderAnswer, Member,
-    MemberAnswer, MemberRemoved, MemberRole, ReconnectBackoff, TransferLeaderBody,
+    AddMemberBody, Cluster, ClusterReport, Gateway, GatewayList, Gateways, Info, LeaderAnswer,
+    Member, MemberAnswer, MemberRemoved, MemberRole, ReconnectBackoff, TransferLeaderBody,
 };
 pub use control::{
     BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer,

@@ -162,7 +162,7 @@ where
 impl SignedRequest {
     async fn read(request: Request, api: &Api) -> Result<Self, Refusal> {
         let unauthorized = |why| Refusal(StatusCode::UNAUTHORIZED, why);
-        if let Some(why) = api.backend.shut_out() {
+        if let Some(why) = api.backend.shut_out().or_else(|| api.backend.loading()) {
             return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why));
         }
 

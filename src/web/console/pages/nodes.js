@@ -4,7 +4,7 @@ import { change, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { fill, h } from '../dom.js';
 import { count, number } from '../format.js';
-import { ofDirectory, stateOfNode } from '../health.js';
+import { membersOf, ofDirectory, stateOfNode } from '../health.js';
 import { repeat } from '../live.js';
 import { followStore, storeFacts } from '../store.js';
 import { table } from '../table.js';
@@ -63,7 +63,7 @@ export function page({ signal }) {
   void repeat(REFRESH_MS, signal, async () => {
     try {
       const cluster = /** @type {Cluster} */ (await get('v1/cluster', signal));
-      nodes.show(await Promise.all(cluster.members.map((member) => withApplied(member, signal))));
+      nodes.show(await Promise.all(membersOf(cluster).map((member) => withApplied(member, signal))));
       fill(facts, leadership(cluster));
       fill(findings, findingList(ofDirectory(cluster, store), false));
     } catch (error) {
@@ -108,8 +108,8 @@ async function withApplied(member, signal) {
 }
 
 /** @param {Member} member */
-function transfer({ id, state }) {
-  if (state !== 'follower') {
+function transfer({ id, state, isLoading }) {
+  if (state !== 'follower' || isLoading) {
     return null;
   }
 

@@ -55,7 +55,7 @@ export function page({ signal }) {
   async function refresh() {
     try {
       const [process, cluster] = await Promise.all([readiness(signal), clusterOf(signal)]);
-      nodes.show(cluster.members);
+      nodes.show(health.membersOf(cluster));
       const { body, ageMs } = reachesAll() ? await statsOf(signal) : { body: null, ageMs: null };
       if (body) {
         fill(totals, tiles(body));

@@ -34,14 +34,16 @@ function pushes(fields) {
  * @param {Gateway[]} gateways
  * @param {Partial<PushStats>} results
  * @param {number[]} [silent] nodes that do not answer
+ * @param {number[]} [loading] nodes that load their state
  */
-function snapshot(gateways, results, silent = []) {
+function snapshot(gateways, results, silent = [], loading = []) {
   /** @type {Member[]} */
   const members = [1, 2, 3].map((id) => {
     const state = silent.includes(id) ? 'unknown' : 'follower';
     return { id, role: 'voter', peer: `n${id}:7000`, api: '', state, applied: 1, lag: 0, short_of_space: null };
   });
-  const cluster = { cluster: 'c', node: 1, leader: 1, term: 1, quorum: 2, changing: false, applied: 1, members };
+  const group = { cluster: 'c', node: 1, leader: 1, term: 1, quorum: 2, changing: false, applied: 1 };
+  const cluster = { ...group, members, loading };
   const stats = { connections: 0, users: 0, topics: 0, gateways, revision: 1 };
   const missing = unreported({ cluster, stats }, pushes(results));
   return { cluster, stats, ageMs: 0, unready: null, warning: null, unreported: missing };
@@ -72,6 +74,16 @@ test('a dead node gets one finding, and the headline says that users are reached
     [['Directory node 3 does not answer', 'Start node 3 (n3:7000) again. Replace a node whose disk is lost.']],
   );
   assert.equal(verdict(found, FINE).text, `${FINE}, with 1 warning`);
+});
+
+test('a loading node gets one finding, and counts for the majority', () => {
+  const results = { unknown: ['node 2', 'node 3'] };
+  const found = judge(snapshot([gateway('a')], results, [3], [2]), pushes(results), null, [], []);
+  assert.deepEqual(
+    found.map(({ title }) => title),
+    ['Directory node 3 does not answer', 'Node 2 loads its state'],
+  );
+  assert.equal(verdict(found, FINE).text, `${FINE}, with 2 warnings`);
 });
 
 test('a dead node with the message store gets one finding, also after a stored push', () => {
