@@ -44,6 +44,7 @@ mod lasting_faults;
 mod lasting_requests;
 mod limits;
 mod links;
+mod loading;
 mod logout;
 mod manual;
 mod members;

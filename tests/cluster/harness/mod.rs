@@ -123,9 +123,14 @@ impl Cluster {
 
     /// Creates a cluster whose disks can be made to fail, without starting any process.
     pub fn on_failing_disks(nodes: u64) -> Self {
+        Self::found(nodes).with_failing_disks()
+    }
+
+    /// Changes the cluster to disks that can be made to fail.
+    pub fn with_failing_disks(self) -> Self {
         Self {
             faults: true,
-            ..Self::found(nodes)
+            ..self
         }
     }
 

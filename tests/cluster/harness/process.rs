@@ -66,9 +66,14 @@ impl Process {
     /// Starts an ended process again with the same arguments, waits for its end, and returns its
     /// exit code.
     pub async fn run_again(&mut self) -> i32 {
+        self.spawn_again();
+        self.ended().await
+    }
+
+    /// Starts an ended process again with the same arguments, without a wait for its JSON line.
+    pub fn spawn_again(&mut self) {
         assert!(!self.is_running(), "it is still running");
         self.program.spawn().unwrap();
-        self.ended().await
     }
 
     /// Restarts an ended process with the same arguments.
@@ -143,6 +148,14 @@ impl Process {
     /// Sends SIGCONT.
     pub fn thaw(&self) {
         self.program.signal(Signal::CONT).unwrap();
+    }
+
+    /// Whether the process has installed its handler of SIGTERM.
+    pub fn catches_sigterm(&self) -> bool {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let mask = u64::from_str_radix(mask.unwrap().trim(), 16).unwrap();
+        mask & (1 << (Signal::TERM.as_raw() - 1)) != 0
     }
 
     /// Sends SIGTERM.

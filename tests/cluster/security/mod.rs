@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     /// Sets a variable of all processes that are started from now on.
-    fn set(&mut self, variable: &str, value: &str) {
+    pub fn set(&mut self, variable: &str, value: &str) {
         self.environment.retain(|(name, _)| name != variable);
         self.environment
             .push((variable.to_owned(), value.to_owned()));
