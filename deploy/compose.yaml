@@ -23,7 +23,8 @@ x-server: &server
     interval: 5s
     timeout: 5s
     retries: 3
-    start_period: 2m
+    # `up --wait` fails after this time, and a large state takes minutes to load.
+    start_period: 30m
 
 x-secrets: &secrets {type: volume, source: secrets, target: /secrets, read_only: true, volume: {nocopy: true}}
 

@@ -46,6 +46,74 @@ tests:
               summary: n1 runs, but is not ready.
               runbook: docs/operate/runbook.md#switchboardnotready
 
+  - name: SwitchboardNotReady fires for a load that keeps beginning again, but no long one
+    interval: 1m
+    input_series:
+      - series: 'switchboard_ready{job="sb", instance="n1"}'
+        values: 0x45
+      - series: 'switchboard_raft_loading{job="sb", instance="n1"}'
+        values: 1x45
+      - series: 'switchboard_process_start_time_seconds{job="sb", instance="n1"}'
+        values: 1x10 2x10 3x10 4x12
+    alert_rule_test:
+      - {alertname: SwitchboardNotReady, eval_time: 30m, exp_alerts: []}
+      - alertname: SwitchboardNotReady
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sb, instance: n1}
+            exp_annotations:
+              summary: n1 runs, but is not ready.
+              runbook: docs/operate/runbook.md#switchboardnotready
+
+  - name: SwitchboardLoadStalled fires when neither the snapshot nor the log advances
+    interval: 1m
+    input_series:
+      - series: 'switchboard_raft_loading{job="sb", instance="n1"}'
+        values: 1x30
+      - series: 'switchboard_raft_load_read_bytes{job="sb", instance="n1"}'
+        values: 0+10x10 100x19
+      - series: 'switchboard_raft_load_applied_entries{job="sb", instance="n1"}'
+        values: 0x10 1+1x9 10x9
+      - series: 'switchboard_raft_loading{job="sb", instance="n2"}'
+        values: 0x30
+    alert_rule_test:
+      - {alertname: SwitchboardLoadStalled, eval_time: 9m, exp_alerts: []}
+      - {alertname: SwitchboardLoadStalled, eval_time: 19m, exp_alerts: []}
+      - alertname: SwitchboardLoadStalled
+        eval_time: 27m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sb, instance: n1}
+            exp_annotations:
+              summary: n1 loads its state, and makes no progress.
+              runbook: docs/operate/runbook.md#switchboardloadstalled
+
+  - name: SwitchboardNoSuccessor fires while both followers load, but not one
+    interval: 1m
+    input_series:
+      - series: 'switchboard_process_info{job="sb", instance="n1", role="directory", switchboard_cluster="prod", switchboard_cluster_id="a"}'
+        values: 1x20
+      - series: 'switchboard_raft_member_answering{job="sb", instance="n1", member="1", role="voter"}'
+        values: 1x20
+      - series: 'switchboard_raft_member_loading{job="sb", instance="n1", member="1", role="voter"}'
+        values: 0x20
+      - series: 'switchboard_raft_member_answering{job="sb", instance="n1", member="2", role="voter"}'
+        values: 1x20
+      - series: 'switchboard_raft_member_loading{job="sb", instance="n1", member="2", role="voter"}'
+        values: 1x20
+      - series: 'switchboard_raft_member_answering{job="sb", instance="n1", member="3", role="voter"}'
+        values: 1x20
+      - series: 'switchboard_raft_member_loading{job="sb", instance="n1", member="3", role="voter"}'
+        values: 0x10 1x9
+    alert_rule_test:
+      - {alertname: SwitchboardNoSuccessor, eval_time: 10m, exp_alerts: []}
+      - alertname: SwitchboardNoSuccessor
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, switchboard_cluster: prod, switchboard_cluster_id: a}
+            exp_annotations:
+              summary: The leader of prod is its only voter that can lead.
+              runbook: docs/operate/runbook.md#switchboardnosuccessor
+
   - name: SwitchboardRestarting fires for four restarts, but not one
     interval: 1m
     input_series:

@@ -22,8 +22,16 @@ groups:
             {{ $labels.instance }} does not answer Prometheus.
           runbook: docs/operate/runbook.md#switchboardprocessdown
 
+      # A load may take longer than this alert waits. One that keeps beginning again is no excuse.
       - alert: SwitchboardNotReady
-        expr: switchboard_ready == 0 unless switchboard_gateway_draining == 1
+        expr: |
+          switchboard_ready == 0
+          unless switchboard_gateway_draining == 1
+          unless on (namespace, job, instance) (
+            switchboard_raft_loading == 1
+            unless on (namespace, job, instance) changes(switchboard_process_start_time_seconds[1h]) > 2
+            unless increase(switchboard_raft_snapshots_installed_total[1h]) > 2
+          )
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -187,6 +195,37 @@ groups:
           summary: >-
             {{ $labels.switchboard_cluster }} loses its majority if one more voter fails.
           runbook: docs/operate/runbook.md#switchboardnofailuretolerated
+
+      # A loading voter counts for the majority, so the alert above stays silent.
+      - alert: SwitchboardNoSuccessor
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            (
+              count by (namespace, job, instance) (
+                switchboard_raft_member_answering{role="voter"} == 1 unless switchboard_raft_member_loading == 1
+              ) == 1
+              and on (namespace, job, instance) switchboard_raft_member_loading{role="voter"} == 1
+            )
+            * on (namespace, job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              topk by (namespace, job, instance) (1, switchboard_process_info{role="directory"})
+          )
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The leader of {{ $labels.switchboard_cluster }} is its only voter that can lead.
+          runbook: docs/operate/runbook.md#switchboardnosuccessor
+
+      - alert: SwitchboardLoadStalled
+        expr: |
+          switchboard_raft_loading == 1
+          unless changes(switchboard_raft_load_read_bytes[3m]) > 0
+          unless changes(switchboard_raft_load_applied_entries[3m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} loads its state, and makes no progress.
+          runbook: docs/operate/runbook.md#switchboardloadstalled
 
       # An election counts up to twice, so a rolling restart of five nodes stays below.
       - alert: SwitchboardLeaderChanges

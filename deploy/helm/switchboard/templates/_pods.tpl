@@ -85,8 +85,8 @@ resources: {{ (last .).resources | toJson }}
 {{- end }}
 
 {{/*
-Probes. A missing majority fails only readiness: no restart mends it. Takes (list VALUES SECONDS),
-with the delay of the first readiness.
+Probes. A missing majority and the load of a state fail only readiness: no restart helps, and a
+rollout has to wait. Takes (list VALUES SECONDS), with the delay of the first readiness.
 */}}
 {{- define "switchboard.probes" -}}
 {{- $scheme := empty (first .).tlsSecret | ternary "HTTP" "HTTPS" -}}
