@@ -634,6 +634,8 @@ pub(crate) const RAFT_ARROWS: [(&str, &[&str]); 34] = [
             "membership_version",
             "settings",
             "snapshot",
+            "status",
+            "tasks",
         ],
     ),
     (
@@ -650,7 +652,10 @@ pub(crate) const RAFT_ARROWS: [(&str, &[&str]); 34] = [
         ],
     ),
     ("leadership", &["apply", "entry", "settings"]),
-    ("compaction", &["apply", "counters", "log", "settings"]),
+    (
+        "compaction",
+        &["apply", "counters", "entry", "log", "machine", "settings"],
+    ),
     (
         "elections",
         &[
@@ -730,6 +735,7 @@ pub(crate) const RAFT_ARROWS: [(&str, &[&str]); 34] = [
             "apply",
             "counters",
             "disk",
+            "elections",
             "entry",
             "log",
             "log_throttle",
