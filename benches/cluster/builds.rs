@@ -20,9 +20,17 @@ const OPEN_PUSHES: usize = 64;
 /// Subscribers at the gateway of each build.
 const LISTENERS: usize = 5000;
 
+/// Program of the other build. Prints a note if there is none.
+pub(crate) fn other_program() -> Option<PathBuf> {
+    let program = std::env::var_os(PEER_VARIABLE).map(PathBuf::from);
+    if program.is_none() {
+        println!("  SKIPPED the other build: {PEER_VARIABLE} names no program");
+    }
+    program
+}
+
 pub(crate) async fn run(table: &mut Table) {
-    let Some(peer) = std::env::var_os(PEER_VARIABLE).map(PathBuf::from) else {
-        println!("  SKIPPED: {PEER_VARIABLE} names no other program");
+    let Some(peer) = other_program() else {
         return;
     };
     let cluster = Cluster::start().await;

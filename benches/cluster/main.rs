@@ -37,8 +37,8 @@ mod realistic;
 mod redis;
 mod registrations;
 mod relay;
+mod restart;
 mod scale;
-mod snapshot;
 mod sockets;
 mod stored;
 mod streams;
@@ -60,6 +60,7 @@ type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
 const PARTS: [(&str, Part); 34] = [
     ("scale", |table| Box::pin(scale::run(table))),
+    ("restart", |table| Box::pin(restart::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
     ("topics", |table| Box::pin(topics::run(table))),
     ("presence", |table| Box::pin(presence::run(table))),
@@ -87,7 +88,6 @@ const PARTS: [(&str, Part); 34] = [
     ("relay", |table| Box::pin(relay::run(table))),
     ("frozen", |table| Box::pin(frozen::run(table))),
     ("transfer", |table| Box::pin(transfer::run(table))),
-    ("snapshot", |table| Box::pin(snapshot::run(table))),
     ("handover", |table| Box::pin(handover::run(table))),
     ("comeback", |table| Box::pin(comeback::run(table))),
     ("death", |table| Box::pin(death::run(table))),

@@ -98,16 +98,20 @@ async fn wait_for_users(cluster: &Cluster, gateway: &Process, users: u64) {
     );
 }
 
+/// Value of [`MAX_VARIABLE`].
+pub(crate) fn connections_max() -> Option<usize> {
+    let max = std::env::var(MAX_VARIABLE).ok()?;
+    Some(max.parse().expect("the maximum is a number"))
+}
+
 /// Number of connections, or the maximum of [`MAX_VARIABLE`] if that is smaller.
 pub(crate) fn limited(count: usize) -> usize {
-    std::env::var(MAX_VARIABLE).map_or(count, |max| {
-        count.min(max.parse().expect("the maximum is a number"))
-    })
+    connections_max().map_or(count, |max| count.min(max))
 }
 
 pub(crate) async fn run(table: &mut Table) {
     let max = limited(usize::MAX) as u64;
-    let mut cluster = Cluster::start().await;
+    let cluster = Cluster::start().await;
     let gateways = [
         cluster.gateway(1, "3s").await,
         cluster.gateway(2, "3s").await,
@@ -170,17 +174,6 @@ pub(crate) async fn run(table: &mut Table) {
             None,
         );
         assert!(probes.try_join_next().is_none(), "a client was refused");
-        let follower = (cluster.leader().await + 1) % cluster.nodes.len();
-        cluster.nodes[follower].kill();
-        let began = Instant::now();
-        cluster.restart(follower).await;
-        table.line(
-            "... restart of a killed node",
-            "s",
-            Target::None,
-            began.elapsed().as_secs_f64(),
-            None,
-        );
     }
     plot::draw(
         "memory",

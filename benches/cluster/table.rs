@@ -24,8 +24,8 @@ pub(crate) enum Target {
 }
 
 impl Table {
-    /// Adds a line. `beside` is the name of the floor or peer and its value, in the unit of
-    /// `measured`.
+    /// Adds a line, and prints it at once. `beside` is the name of the floor or peer and its value,
+    /// in the unit of `measured`.
     pub(crate) fn line(
         &mut self,
         what: &str,
@@ -46,13 +46,16 @@ impl Table {
         let (floor, ratio) = beside.map_or_else(Default::default, |(name, value)| {
             (format!("{name}: {}", shown(value)), format!("{times:.2}"))
         });
-        self.0.push([
+        let line = [
             format!("{what}, {unit}"),
             target,
             format!("{}{verdict}", shown(measured)),
             floor,
             ratio,
-        ]);
+        ];
+
+        println!("  {}", line.join(" | ").trim_end_matches([' ', '|']));
+        self.0.push(line);
     }
 
     /// Runs a measurement. If it panics, the table gets a line that says so, and the run goes on.
@@ -67,6 +70,13 @@ impl Table {
             self.0.push([what, "", FAILED, "", ""].map(str::to_owned));
         }
         result
+    }
+
+    /// Like [`Self::attempt`], for a measurement that adds its own lines.
+    pub(crate) async fn attempt_lines(&mut self, what: &str, measure: impl AsyncFnOnce(&mut Self)) {
+        let mut lines = Self::default();
+        self.attempt(what, measure(&mut lines)).await;
+        self.0.extend(lines.0);
     }
 
     pub(crate) fn has_failures(&self) -> bool {

@@ -1,8 +1,6 @@
-//! Real clients that resume, the pushes to them, and the check that none is lost in silence.
+//! Real clients that resume, and the pushes to them.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::ledger::{self, Record};
 use super::servers::Rooms;
 use crate::crowd::{PATIENCE, SHARE, frame, masked, upgrade};
 use crate::floors::connect;
@@ -46,21 +45,6 @@ struct Client {
     lose: Notify,
 }
 
-#[derive(Debug, Default)]
-struct Record {
-    /// Pushes that were answered with a success, each with the time of its request.
-    accepted: Vec<(u64, Instant)>,
-    received: BTreeSet<u64>,
-    duplicates: u64,
-    /// Latest time at which the client was told that it has missed something.
-    told: Option<Instant>,
-    welcomes: u64,
-    resumes: u64,
-    /// Sockets that the gateway has ended after their welcome.
-    cuts: u64,
-    has_presence: bool,
-}
-
 impl Client {
     fn note<T>(&self, change: impl FnOnce(&mut Record) -> T) -> T {
         change(&mut self.record.lock().expect("no holder panics"))
@@ -79,10 +63,11 @@ impl Waits {
             .push((what, began..Instant::now()));
     }
 
-    /// Reports the waits since `began`. The time of the election counts for none of them.
+    /// Reports the waits since `began`. Only one line of each kind includes the election.
     pub(super) fn report(&self, table: &mut Table, (began, election): (Instant, Range<Instant>)) {
         for kind in ["push", "connect"] {
             let mut times = Times::default();
+            let mut longest = Duration::ZERO;
             let all = self.0.lock().expect("no holder panics");
             for (_, wait) in all
                 .iter()
@@ -101,6 +86,7 @@ impl Waits {
                     );
                 }
                 times.push(took);
+                longest = longest.max(wait.end - wait.start);
             }
             for (share, name, target) in [
                 (0.5, "p50", Target::None),
@@ -115,6 +101,13 @@ impl Waits {
                     None,
                 );
             }
+            table.line(
+                "... ... with the election",
+                "ms",
+                Target::None,
+                longest.as_secs_f64() * 1e3,
+                None,
+            );
         }
     }
 }
@@ -124,8 +117,6 @@ pub(super) struct Audience {
     clients: Arc<[Client]>,
     rooms: Rooms,
     pub(super) waits: Arc<Waits>,
-    /// Pushes that were answered with an error, or as stale.
-    refused: Arc<AtomicU64>,
     _tasks: JoinSet<()>,
 }
 
@@ -162,10 +153,7 @@ impl Audience {
                     seq: 0,
                 };
                 for address in addresses.iter().cycle().skip(n % addresses.len()) {
-                    let welcomes = life.client.note(|of| of.welcomes);
-                    let is_own_loss = life.stay_at(address, &waits).await.is_some();
-                    life.client
-                        .note(|of| of.cuts += u64::from(!is_own_loss && of.welcomes > welcomes));
+                    let is_own_loss = life.visit(address, &waits).await;
                     sleep(if is_own_loss {
                         LOSE_EVERY
                     } else {
@@ -189,7 +177,6 @@ impl Audience {
             clients,
             rooms,
             waits,
-            refused: Arc::default(),
             _tasks: tasks,
         }
     }
@@ -206,7 +193,7 @@ impl Audience {
         for (caller, gateway) in (0..CALLERS).zip(gateways.iter().cycle()) {
             let (api, rooms, clients) =
                 (gateway.api.clone(), self.rooms, Arc::clone(&self.clients));
-            let (waits, refused) = (Arc::clone(&self.waits), Arc::clone(&self.refused));
+            let waits = Arc::clone(&self.waits);
             tasks.spawn(async move {
                 let mut stream = connect(&api).await;
                 for id in (caller..).step_by(CALLERS as usize) {
@@ -225,11 +212,7 @@ impl Audience {
                     )
                     .await;
                     waits.note("push", began);
-                    if answer.starts_with("HTTP/1.1 20") && !answer.contains("\"stale\":true") {
-                        clients[n].note(|of| of.accepted.push((id, began)));
-                    } else {
-                        refused.fetch_add(1, Ordering::Relaxed);
-                    }
+                    clients[n].note(|of| of.note_push(id, began, &answer));
                     sleep(PUSH_PAUSE).await;
                 }
             });
@@ -237,59 +220,12 @@ impl Audience {
     }
 
     pub(super) fn report(&self, table: &mut Table) {
-        let sum = |count: &dyn Fn(&Record) -> u64| {
-            self.clients
-                .iter()
-                .map(|of| of.note(|of| count(of)))
-                .sum::<u64>()
-        };
-        let lost = |is_told: bool| {
-            sum(&|of| {
-                let missing = of
-                    .accepted
-                    .iter()
-                    .filter(|(id, _)| !of.received.contains(id));
-                missing
-                    .filter(|(_, began)| (of.told > Some(*began)) == is_told)
-                    .count() as u64
-            })
-        };
-        for (what, target, count) in [
-            (
-                "accepted pushes",
-                Target::None,
-                sum(&|of| of.accepted.len() as u64),
-            ),
-            ("... lost in silence", Target::AtMost(0.0), lost(false)),
-            (
-                "... lost, and the client was told",
-                Target::None,
-                lost(true),
-            ),
-            (
-                "... received twice",
-                Target::AtMost(0.0),
-                sum(&|of| of.duplicates),
-            ),
-            (
-                "pushes with an error or a stale answer",
-                Target::None,
-                self.refused.load(Ordering::Relaxed),
-            ),
-            ("reconnects", Target::None, sum(&|of| of.welcomes - 1)),
-            (
-                "... after the gateway ended the socket",
-                Target::None,
-                sum(&|of| of.cuts),
-            ),
-            (
-                "... resumed without a loss",
-                Target::None,
-                sum(&|of| of.resumes),
-            ),
-        ] {
-            table.line(what, "count", target, count as f64, None);
-        }
+        let records: Vec<_> = self
+            .clients
+            .iter()
+            .map(|client| client.note(|of| of.clone()))
+            .collect();
+        ledger::report(table, &records);
     }
 }
 
@@ -303,10 +239,36 @@ struct Life<'a> {
 }
 
 impl Life<'_> {
-    /// Connects, and reads until the client is told to lose its socket. `None` if the gateway ends
+    /// Connects, and records how the socket ends. Returns whether the client has ended it.
+    async fn visit(&mut self, address: &str, waits: &Waits) -> bool {
+        let began = Instant::now();
+        let Some(stream) = self.dial(address).await else {
+            self.client.note(|of| of.failed_dials += 1);
+            return false;
+        };
+
+        let welcomes = self.client.note(|of| of.welcomes);
+        let is_own_loss = self.stay_at(stream, address, began, waits).await.is_some();
+        self.client.note(|of| {
+            if of.welcomes == welcomes {
+                of.refusals += 1;
+            } else if !is_own_loss {
+                of.cuts += 1;
+            }
+        });
+        is_own_loss
+    }
+
+    /// Upgrades, and reads until the client is told to lose its socket. `None` if the gateway ends
     /// it.
-    async fn stay_at(&mut self, address: &str, waits: &Waits) -> Option<()> {
-        let (began, n) = (Instant::now(), self.n);
+    async fn stay_at(
+        &mut self,
+        mut stream: TcpStream,
+        address: &str,
+        began: Instant,
+        waits: &Waits,
+    ) -> Option<()> {
+        let n = self.n;
         let resume = self
             .token
             .as_ref()
@@ -317,7 +279,7 @@ impl Life<'_> {
             self.room,
             Rooms::large(n as u64)
         );
-        let (mut stream, mut held) = (self.dial(address).await?, Vec::new());
+        let mut held = Vec::new();
         stream
             .write_all(upgrade(address, &query).as_bytes())
             .await

@@ -2,7 +2,9 @@
 //! gateway are killed. `benches/README.md` has the method.
 
 mod clients;
-mod servers;
+mod ledger;
+mod rejoin;
+pub(crate) mod servers;
 
 use std::time::Duration;
 
@@ -60,7 +62,7 @@ pub(crate) async fn run(table: &mut Table) {
     }
     let mut receiver = StandIn::at(format!("{}:9000", cluster.host(99)));
     receiver.answer(200, r#"{"delivered":1}"#).await;
-    let mut servers = Servers::open(&cluster, &receiver.url(), rooms).await;
+    let mut servers = Servers::open(&cluster, Some(&receiver.url()), rooms).await;
     let rate = servers.fill().await;
     table.line(
         &format!("{connections} connections with three topics each: registered"),
@@ -99,19 +101,13 @@ pub(crate) async fn run(table: &mut Table) {
     sleep(PHASE).await;
     gateways[2].kill();
     sleep(PHASE).await;
-    let restarted = Instant::now();
-    cluster.restart(leader).await;
-    table.line(
-        "... the killed node has caught up after",
-        "s",
-        Target::None,
-        restarted.elapsed().as_secs_f64(),
-        None,
-    );
-    assert!(
-        load.try_join_next().is_none(),
-        "a part of the load has failed"
-    );
+    let rejoin = async |table: &mut Table| rejoin::measure(table, &mut cluster, leader).await;
+    table
+        .attempt_lines("restart of the killed node", rejoin)
+        .await;
+
+    let check = async { assert!(load.try_join_next().is_none(), "a task has ended") };
+    table.attempt("the load", check).await;
     load.shutdown().await;
     let lifetime = connections as f64 * began.elapsed().as_secs_f64() / replaced() as f64;
     table.line(

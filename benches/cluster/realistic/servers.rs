@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use switchboard::directory::{GatewayAddresses, Op, Reason};
+use switchboard::directory::{GatewayAddresses, Op, Reason, Revision};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -14,7 +14,7 @@ use crate::processes::Cluster;
 use crate::registrations::{Caller, registration};
 use crate::topics::{in_operations, name};
 
-pub(super) const SESSIONS: usize = 100;
+pub(crate) const SESSIONS: usize = 100;
 
 /// Members of a small room, each at another gateway.
 const SMALL_ROOM: u64 = 10;
@@ -25,6 +25,9 @@ const LARGE_ROOMS: u64 = 1000;
 /// Connections in a batch, and batches in flight, while the directory fills.
 const BATCH: u64 = 250;
 const IN_FLIGHT: usize = 16;
+
+/// Connections in a batch of [`Servers::replace_next`].
+const REPLACED_AT_ONCE: u64 = 100;
 
 const LIFETIME: Duration = Duration::from_secs(600);
 
@@ -37,7 +40,7 @@ const CHURN_EVERY: Duration = Duration::from_secs(1);
 
 /// Shared topics of a number of connections.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rooms {
+pub(crate) struct Rooms {
     /// Number of the small rooms.
     pub(super) small: u64,
     /// Connections of a session.
@@ -45,7 +48,7 @@ pub(super) struct Rooms {
 }
 
 impl Rooms {
-    pub(super) fn of(connections: u64) -> Self {
+    pub(crate) fn of(connections: u64) -> Self {
         Self {
             small: connections / SMALL_ROOM,
             each: connections / SESSIONS as u64,
@@ -73,7 +76,20 @@ impl Rooms {
         serials.flat_map(topics).collect()
     }
 
-    fn arrivals(self, session: usize, serials: Range<u64>) -> Vec<Op> {
+    /// Operations with which a session joins its large rooms: all, if it has enough connections.
+    pub(crate) fn large_joins(self) -> Vec<Op> {
+        let topics: Vec<_> = (0..LARGE_ROOMS.min(self.each)).map(Self::large).collect();
+        in_operations(&topics, |topics| Op::Join { topics }).collect()
+    }
+
+    /// Serials of each batch that fills a session.
+    pub(crate) fn batches(self) -> impl Iterator<Item = Range<u64>> {
+        (0..self.each)
+            .step_by(BATCH as usize)
+            .map(move |first| first..self.each.min(first + BATCH))
+    }
+
+    pub(crate) fn arrivals(self, session: usize, serials: Range<u64>) -> Vec<Op> {
         let topics = self.of_connections(session, serials.clone());
         let joins = in_operations(&topics, |topics| Op::Join { topics });
         serials
@@ -93,56 +109,79 @@ impl Rooms {
             .chain(leaves)
             .collect()
     }
+
+    fn replacements(self, session: usize, oldest: Range<u64>) -> Vec<Op> {
+        let newest = oldest.start + self.each..oldest.end + self.each;
+        let mut ops = self.departures(session, oldest);
+        ops.extend(self.arrivals(session, newest));
+        ops
+    }
 }
 
 /// Sessions of the custom gateways.
-pub(super) struct Servers {
+pub(crate) struct Servers {
     sessions: Vec<Caller>,
     rooms: Rooms,
+    /// Calls of [`Self::replace_next`] so far.
+    turns: usize,
 }
 
 impl Servers {
     /// Opens the sessions, whose pushes all go to `deliver_url`.
-    pub(super) async fn open(cluster: &Cluster, deliver_url: &str, rooms: Rooms) -> Self {
+    pub(crate) async fn open(cluster: &Cluster, deliver_url: Option<&str>, rooms: Rooms) -> Self {
         let mut sessions = Vec::new();
         for n in 0..SESSIONS {
             let addresses = GatewayAddresses {
-                deliver_url: Some(format!("{deliver_url}?{n}").into()),
+                deliver_url: deliver_url.map(|url| format!("{url}?{n}").into()),
                 ..Default::default()
             };
-            let (mut session, large) = (
-                Caller::at(cluster, n, addresses).await,
-                Vec::from_iter((0..LARGE_ROOMS).map(Rooms::large)),
-            );
-            session
-                .apply(in_operations(&large, |topics| Op::Join { topics }).collect())
-                .await;
+            let mut session = Caller::at(cluster, n, addresses).await;
+            session.apply(rooms.large_joins()).await;
             sessions.push(session);
         }
-        Self { sessions, rooms }
+        Self {
+            sessions,
+            rooms,
+            turns: 0,
+        }
     }
 
     /// Registers all connections, in all sessions by turns. Returns their number in a second.
     pub(super) async fn fill(&mut self) -> f64 {
         let (began, rooms) = (Instant::now(), self.rooms);
-        for (turn, first) in (0..rooms.each).step_by(BATCH as usize).enumerate() {
-            let batch = async |(n, session): (usize, &mut Caller)| {
-                session
-                    .apply(rooms.arrivals(n, first..rooms.each.min(first + BATCH)))
-                    .await;
-            };
-            stream::iter(self.sessions.iter_mut().enumerate())
-                .for_each_concurrent(IN_FLIGHT, batch)
-                .await;
+        for (turn, serials) in rooms.batches().enumerate() {
+            self.register(0..SESSIONS, &serials).await;
             if turn % 40 == 39 {
                 println!(
                     "  {} connections after {:.0} s",
-                    (first + BATCH) * SESSIONS as u64,
+                    serials.end * SESSIONS as u64,
                     began.elapsed().as_secs_f64()
                 );
             }
         }
         (rooms.each * SESSIONS as u64) as f64 / began.elapsed().as_secs_f64()
+    }
+
+    /// Registers one batch in each of these sessions.
+    pub(crate) async fn register(&mut self, sessions: Range<usize>, serials: &Range<u64>) {
+        let rooms = self.rooms;
+        let batch = async |(n, session): (usize, &mut Caller)| {
+            session.apply(rooms.arrivals(n, serials.clone())).await;
+        };
+        stream::iter(sessions.clone().zip(&mut self.sessions[sessions]))
+            .for_each_concurrent(IN_FLIGHT, batch)
+            .await;
+    }
+
+    /// Replaces the oldest connections of the next session, in one batch.
+    pub(crate) async fn replace_next(&mut self) -> Revision {
+        let n = self.turns % SESSIONS;
+        let count = REPLACED_AT_ONCE.min(self.rooms.each);
+        let oldest = (self.turns / SESSIONS) as u64 * count;
+        self.turns += 1;
+
+        let ops = self.rooms.replacements(n, oldest..oldest + count);
+        self.sessions[n].apply(ops).await
     }
 
     /// Replaces the oldest connections by new ones, until `tasks` end. The returned function counts
@@ -162,8 +201,7 @@ impl Servers {
             tasks.spawn(async move {
                 for oldest in (0..).step_by(count as usize) {
                     turns.tick().await;
-                    let mut ops = rooms.departures(n, oldest..oldest + count);
-                    ops.extend(rooms.arrivals(n, oldest + rooms.each..oldest + rooms.each + count));
+                    let ops = rooms.replacements(n, oldest..oldest + count);
                     session.apply(ops).await;
                     replaced.fetch_add(count, Ordering::Relaxed);
                 }

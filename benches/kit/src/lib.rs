@@ -18,6 +18,7 @@ use switchboard_test_kit::{
     resident_bytes,
 };
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 pub use rare_work::RareWork;
 
@@ -25,7 +26,7 @@ pub use rare_work::RareWork;
 pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";
 
 /// Maximum wait until a process or the group is ready.
-pub const READY: Duration = Duration::from_secs(600);
+pub const READY: Duration = Duration::from_secs(900);
 
 /// Maximum wait for one answer.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -86,6 +87,22 @@ impl Process {
             .expect("the process belongs to this benchmark");
     }
 
+    /// Sends SIGTERM, and waits until the process is gone.
+    pub async fn stop(&mut self) {
+        self.signal(Signal::TERM);
+        self.program.ended(READY).await.expect("the process ends");
+    }
+
+    /// Whether the process runs.
+    pub fn runs(&mut self) -> bool {
+        self.program.runs()
+    }
+
+    /// Log of all starts.
+    pub fn log(&self) -> String {
+        self.program.log()
+    }
+
     /// CPU time since the start of the process, in seconds.
     pub fn cpu(&self) -> f64 {
         cpu_seconds(self.pid())
@@ -108,11 +125,13 @@ impl Process {
             .expect("there are metrics")
     }
 
-    async fn wait_until_ready(&self, http: &Client) {
-        let ready = http
-            .wait_ready(&format!("http://{}", self.api), READY)
-            .await;
-        ready.unwrap_or_else(|why| panic!("{why}"));
+    async fn wait_until_ready(&mut self, http: &Client) {
+        let url = format!("http://{}", self.api);
+        let began = Instant::now();
+        while let Err(why) = http.wait_ready(&url, ANSWER).await {
+            assert!(self.runs(), "{url} ended: {}", self.program.last_message());
+            assert!(began.elapsed() < READY, "after {READY:?}: {why}");
+        }
     }
 }
 
@@ -132,6 +151,7 @@ pub struct Cluster {
     pub http: Client,
     base: kit::Cluster,
     _dir: TempDir,
+    node_program: PathBuf,
     /// Environment variables of all processes.
     environment: Vec<(String, String)>,
 }
@@ -150,6 +170,11 @@ impl Cluster {
         Self::start_with(|_| Vec::new()).await
     }
 
+    /// Like [`Self::start`], with nodes of another build.
+    pub async fn start_of(program: PathBuf) -> Self {
+        Self::found(program, arguments::PEER_PORT, |_| {}, |_| Vec::new()).await
+    }
+
     /// Like [`Self::start`], with environment variables for all processes. `environment` may write
     /// files into the folder of the cluster.
     pub async fn start_with(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
@@ -159,6 +184,15 @@ impl Cluster {
     /// Like [`Self::start_with`], with nodes that name another peer port. `listen` gets the address
     /// of each node before its start, and has to pass that port on.
     pub async fn start_behind(
+        peer_port: u16,
+        listen: impl FnMut(&str),
+        environment: impl FnOnce(&Path) -> Vec<(String, String)>,
+    ) -> Self {
+        Self::found(program(), peer_port, listen, environment).await
+    }
+
+    async fn found(
+        node_program: PathBuf,
         peer_port: u16,
         mut listen: impl FnMut(&str),
         environment: impl FnOnce(&Path) -> Vec<(String, String)>,
@@ -175,6 +209,7 @@ impl Cluster {
             environment: environment(dir.path()),
             base,
             _dir: dir,
+            node_program,
         };
 
         for id in 1..=3 {
@@ -202,31 +237,41 @@ impl Cluster {
             .with_environment(&self.environment)
     }
 
-    async fn start_node(&self, id: u64) -> Process {
+    /// Starts a node. One with an id above 3 waits to be added.
+    pub async fn start_node(&self, id: u64) -> Process {
         let name = self.node_host(id).name;
-        Process::start(self.member_launch(&name, &program(), self.node_arguments(id))).await
+        Process::start(self.member_launch(&name, &self.node_program, self.node_arguments(id))).await
     }
 
-    /// Restarts a node with the data on its disk, and waits until it has caught up with the leader.
+    /// Restarts a node with the data on its disk, and waits until it serves.
     pub async fn restart(&mut self, position: usize) {
-        let id = position as u64 + 1;
-        self.nodes[position] = self.start_node(id).await;
+        self.spawn(position);
+        self.until_serving(position).await;
+    }
 
-        // The restarted node may be too busy to answer.
-        let mut api = self.api();
-        let url = api.urls.remove(position);
+    /// Starts a node that has ended, without a wait.
+    pub fn spawn(&mut self, position: usize) {
+        let spawned = self.nodes[position].program.spawn();
+        spawned.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Waits until a node is ready and has caught up. A node answers before it has loaded its state.
+    pub async fn until_serving(&mut self, position: usize) {
+        self.nodes[position].wait_until_ready(&self.http).await;
+
+        let api = self.api();
         let committed = poll(READY, async || {
-            let leader = self.node_host(api.agreed_leader().await?);
+            let leader = self.node_host(api.latest_leader().await?);
             api.status(&leader.api).await["committed"].as_u64()
         });
         let committed = committed.await.expect("a node leads");
 
+        let url = format!("http://{}", self.nodes[position].api);
         let caught_up = poll(READY, async || {
             let applied = api.status(&url).await["applied"].as_u64()?;
             (applied >= committed).then_some(())
         });
-        assert!(caught_up.await.is_some(), "node {id} does not catch up");
-        self.nodes[position].wait_until_ready(&self.http).await;
+        assert!(caught_up.await.is_some(), "{url} does not catch up");
     }
 
     /// Starts a gateway, and waits until it accepts clients.
@@ -265,7 +310,7 @@ impl Cluster {
     }
 
     async fn start_gateway(&self, launch: Launch) -> Process {
-        let gateway = Process::start(launch).await;
+        let mut gateway = Process::start(launch).await;
         gateway.wait_until_ready(&self.http).await;
         gateway
     }
@@ -299,8 +344,8 @@ impl Cluster {
         Some(Arc::new(tls.expect("the secret is long enough")))
     }
 
-    /// APIs of the nodes.
-    fn api(&self) -> ClusterApi<'_> {
+    /// APIs of the three founding nodes.
+    pub fn api(&self) -> ClusterApi<'_> {
         ClusterApi {
             http: &self.http,
             key: None,
