@@ -95,6 +95,25 @@ fn simulation_of_servers_with_session_streams_finds_nothing() {
     }
 }
 
+/// The scenarios have each of these situations alone.
+#[test]
+#[ignore = "a long run: .ci/full long"]
+fn simulation_of_slow_loads_finds_nothing() {
+    let (valid, text) = simulate(&["--slow-loads", "--seeds", "1..7"]);
+    assert!(valid, "{text}");
+    for count in [
+        "slow loads of a leader's snapshot",
+        "loads interrupted",
+        "restarts of all",
+        "leaders crashed during a load",
+        "elections during a load",
+        "reads at loading nodes",
+        "commits that needed a loading node",
+    ] {
+        assert!(text.contains(count), "no {count}: {text}");
+    }
+}
+
 /// A gateway that reaches a majority through any node is served, and no single failure ends a
 /// session.
 #[test]

@@ -5,8 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_raft::Raft;
 pub use switchboard_raft::simulation::{Disk, Flaw, enter};
-use switchboard_raft::{Raft, Status};
+pub use switchboard_raft::{Role, Status};
 
 use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
 use crate::settings::Settings;
@@ -63,6 +64,16 @@ impl Probe {
     /// Copy of the applied state.
     pub fn directory(&self) -> Directory {
         self.state.frozen()
+    }
+
+    /// Whether the replica confirms a linearizable read.
+    pub async fn confirms_read(&self) -> bool {
+        self.raft.read_index().await.is_ok()
+    }
+
+    /// Asks the replica for a snapshot. The status shows the outcome.
+    pub async fn request_snapshot(&self) {
+        let _ = self.raft.trigger_snapshot().await;
     }
 
     /// Hands leadership to another voter. Returns whether this node no longer leads.

@@ -106,7 +106,9 @@ impl Conditions {
             .chain(gateways)
             .enumerate()
             .filter(|(_, machine)| machine.runs() && !machine.frozen);
-        let is_well = |host: &Host| !cluster.is_stormy && !cluster.unwell.contains(host);
+        let is_well = |host: &Host| {
+            !cluster.is_stormy && !cluster.unwell.contains(host) && !cluster.loads.is_loading(*host)
+        };
         let up = runs.map(|(host, _)| host).filter(is_well).collect();
         // The network lists links from sender to receiver; `deaf` has the receiver first.
         let deaf = cluster

@@ -59,6 +59,10 @@ impl Trace {
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
+    pub(super) fn now(&self) -> Duration {
+        self.pages().now
+    }
+
     pub(super) fn set_now(&self, now: Duration) {
         self.pages().now = now;
     }

@@ -10,6 +10,7 @@ use switchboard::view::View;
 use super::availability::Availability;
 use super::book::TraceState;
 use super::cluster::{Cluster, LEASE};
+use super::load_checks::LoadChecks;
 use super::stream_checks::StreamChecks;
 
 /// Number of steps between two checks of the gateways, if no entry was applied.
@@ -36,6 +37,7 @@ pub(super) struct Checks {
     pub(super) calm: bool,
     /// Check of availability, in runs that break single links.
     pub(super) availability: Option<Availability>,
+    loads: LoadChecks,
     streams: StreamChecks,
 }
 
@@ -48,6 +50,9 @@ impl Checks {
             let promoted = self.leader.map_or(now, |(_, _, promoted)| promoted);
             self.streams
                 .look(cluster, self.disturbed.max(promoted), now);
+        }
+        if self.steps.is_multiple_of(LOOK_EVERY_MS) {
+            self.loads.look(cluster, self.disturbed, now);
         }
         self.look_at_endings(cluster, now);
         let revision = cluster
@@ -81,6 +86,9 @@ impl Checks {
         let leader = cluster.leader();
         let known = self.leader.map(|(at, term, _)| (at, term));
         if leader != known {
+            if leader.is_some() && !cluster.loading_nodes().is_empty() {
+                cluster.book.count("elections during a load");
+            }
             self.leader = leader.map(|(at, term)| (at, term, now));
         }
     }

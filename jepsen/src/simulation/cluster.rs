@@ -10,12 +10,13 @@ use std::time::Duration;
 use fastrand::Rng;
 use switchboard::directory::{Handover, Per, Policy};
 use switchboard::gateway::{self, Gateway};
-use switchboard::node::probe::Disk;
+use switchboard::node::probe::{Disk, Status};
 use switchboard::node::{self, LogEngine, Node};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::book::Trace;
+use super::loads::Loads;
 use super::machine::Machine;
 use super::network::{Host, LinkDelays, Network};
 use super::planted::PlantedBug;
@@ -224,6 +225,7 @@ pub(super) struct Cluster {
     pub(super) dead_servers: Vec<DeadServer>,
     pub(super) network: Network,
     pub(super) book: Trace,
+    pub(super) loads: Loads,
     dir: PathBuf,
     pub(super) rng: Rng,
     planted: PlantedBug,
@@ -238,6 +240,7 @@ impl Cluster {
         shape: Shape,
         dir: PathBuf,
         (network, book): (Network, Trace),
+        loads: Loads,
         mut rng: Rng,
         planted: PlantedBug,
     ) -> Self {
@@ -276,6 +279,7 @@ impl Cluster {
             dead_servers,
             network,
             book,
+            loads,
             dir,
             rng,
             planted,
@@ -433,6 +437,7 @@ impl Cluster {
     /// Ends the process of a node. Without power, some of its unsynced writes are lost, too.
     pub(super) fn crash_node(&mut self, at: usize, now: Duration, powered: bool) {
         self.network.stop(at, powered);
+        self.loads.interrupt(at);
         let seat = &mut self.nodes[at];
         seat.silent_since.get_or_insert(now);
         seat.forget();
@@ -505,6 +510,20 @@ impl Cluster {
             panic!("a server of the test has ended: {how:?}");
         }
         ended
+    }
+
+    /// Status of a node; `None` until it has started.
+    pub(super) fn status(&self, at: usize) -> Option<Status> {
+        let seat = &self.nodes[at];
+        let probe = seat.probe()?;
+        seat.machine.look(|| probe.status())
+    }
+
+    /// Nodes that load their state.
+    pub(super) fn loading_nodes(&self) -> Vec<Host> {
+        (0..self.nodes.len())
+            .filter(|at| self.loads.is_loading(*at))
+            .collect()
     }
 
     /// Leader of the latest term, according to the nodes.

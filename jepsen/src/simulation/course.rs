@@ -13,6 +13,7 @@ use super::checks::Checks;
 use super::clients::{Reader, User, welcome};
 use super::cluster::{CLUSTER, Cluster, Shape, address};
 use super::faults::Faults;
+use super::loads::Loads;
 use super::machine::Machine;
 use super::network::Network;
 use super::planted::PlantedBug;
@@ -42,6 +43,9 @@ const SERVICE: Duration = Duration::from_secs(15);
 /// Users whose clients resume.
 const RESUMERS: usize = 3;
 
+/// Entries between two snapshots in a run with slow loads. An absent node soon needs a snapshot.
+const SHORT_LOG: u64 = 40;
+
 /// Settings of a run.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
@@ -55,6 +59,8 @@ pub(super) struct Plan {
     pub(super) partial: bool,
     /// Whether the first fault leaves the leader alone with a gateway.
     pub(super) strands_leader: bool,
+    /// Whether loads take long, and most faults aim at them.
+    pub(super) slow_loads: bool,
     /// Number of servers with session streams.
     pub(super) servers: usize,
 }
@@ -87,7 +93,10 @@ pub(super) struct SimulationRun {
 /// Executes a run; it needs its own thread.
 pub(super) fn run(plan: &Plan) -> Verdict {
     let mut rng = Rng::with_seed(plan.seed);
-    let shape = Shape::draw(&mut rng, plan.limits.clone(), plan.servers);
+    let mut shape = Shape::draw(&mut rng, plan.limits.clone(), plan.servers);
+    if plan.slow_loads {
+        shape.snapshot_every = SHORT_LOG;
+    }
     let mut course = SimulationRun::new(plan, shape, &mut rng);
 
     course.start(&mut rng);
@@ -122,9 +131,11 @@ impl SimulationRun {
 
         let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
         let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
+        let loads = Loads::new(plan.seed, book.clone());
         switchboard::simulation::enter(Arc::new(SimulatedSystem {
             network: network.clone(),
             book: book.clone(),
+            loads: loads.clone(),
             used_serials: past.map_or(0, |past| past.serial),
         }));
         switchboard::node::probe::enter();
@@ -135,6 +146,7 @@ impl SimulationRun {
             shape,
             dir.path().to_owned(),
             (network, book.clone()),
+            loads,
             rng.fork(),
             plan.planted,
         );
@@ -151,7 +163,7 @@ impl SimulationRun {
         let seats = seats.chain(cluster.servers.iter().map(|seat| &seat.machine));
         book.pages().names = seats.map(|machine| machine.name.clone()).collect();
 
-        let faults = Faults::new(rng.fork(), plan.strands_leader, plan.servers > 0);
+        let faults = Faults::new(rng.fork(), plan);
         let mut checks = Checks::default();
         checks.availability = plan.partial.then(Availability::default);
         Self {

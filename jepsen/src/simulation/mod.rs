@@ -10,13 +10,13 @@
 //! | `runs` | command-line verb: one seed, or many seeds in separate processes |
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
-//! | `checks`, `availability`, `stream_checks` | invariants checked after each step |
+//! | `checks`, `availability`, `load_checks`, `stream_checks` | invariants checked after each step |
 //! | `warnings` | invariants checked in the logs |
 //! | `cluster`, `servers` | processes |
 //! | `clients`, `prober`, `resumers`, `calls`, `residents` | users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `tests` | scenarios: scripted steps in place of random faults and users |
-//! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
+//! | `machine`, `network`, `pipes`, `loads` | simulated clocks, links, sockets and load times |
 //! | `randomness`, `world` | random numbers, and the interface to the product |
 
 mod availability;
@@ -27,6 +27,8 @@ mod clients;
 mod cluster;
 mod course;
 mod faults;
+mod load_checks;
+mod loads;
 mod machine;
 mod network;
 mod pipes;

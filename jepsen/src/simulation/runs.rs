@@ -50,6 +50,9 @@ pub struct Arguments {
     /// Begin with a partition that leaves the leader alone with one gateway.
     #[arg(long)]
     strand_leader: bool,
+    /// Let nodes load their state for up to 10 s, with kills and elections meanwhile.
+    #[arg(long)]
+    slow_loads: bool,
     /// Number of servers with session streams, which take clients beside the gateways.
     #[arg(long, value_name = "N", default_value_t = 0)]
     servers: usize,
@@ -82,6 +85,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         plant: planted,
         partial,
         strand_leader: strands_leader,
+        slow_loads,
         servers,
         ..
     } = *arguments;
@@ -94,6 +98,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         planted,
         partial,
         strands_leader,
+        slow_loads,
         servers,
     };
     // A separate thread, because the main thread may have drawn random numbers already.
@@ -179,6 +184,9 @@ fn told(arguments: &Arguments) -> String {
     }
     if arguments.strand_leader {
         told += " --strand-leader";
+    }
+    if arguments.slow_loads {
+        told += " --slow-loads";
     }
     if arguments.servers > 0 {
         told += &format!(" --servers {}", arguments.servers);
@@ -281,6 +289,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
         ])
         .args(arguments.partial.then_some("--partial"))
         .args(arguments.strand_leader.then_some("--strand-leader"))
+        .args(arguments.slow_loads.then_some("--slow-loads"))
         .args(arguments.age.map(|age| format!("--age={age}")))
         .arg(format!("--limits={}", arguments.limits))
         .arg(format!("--servers={}", arguments.servers))

@@ -118,6 +118,7 @@ impl StreamChecks {
         let is_troubled = cluster.is_stormy
             || !cluster.unwell.is_empty()
             || cluster.leader().is_none()
+            || !cluster.loading_nodes().is_empty()
             || cluster
                 .nodes
                 .iter()

@@ -9,6 +9,7 @@ use switchboard::directory::Entry;
 use switchboard::simulation::{Accept, Pipe, World};
 
 use super::book::Trace;
+use super::loads::Loads;
 use super::machine::{CurrentProcess, current};
 use super::network::Network;
 
@@ -17,6 +18,7 @@ use super::network::Network;
 pub(super) struct SimulatedSystem {
     pub(super) network: Network,
     pub(super) book: Trace,
+    pub(super) loads: Loads,
     pub(super) used_serials: u64,
 }
 
@@ -51,7 +53,7 @@ impl World for SimulatedSystem {
     }
 
     fn load_time(&self) -> Duration {
-        Duration::ZERO
+        self.loads.begin(here().host)
     }
 
     fn applied(&self, revision: u64, entry: &Entry) {

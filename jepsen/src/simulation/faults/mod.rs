@@ -1,7 +1,9 @@
 //! Faults of a simulation, drawn from the seed and undone after a while.
 
+mod loads;
 pub(super) mod servers;
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -9,6 +11,8 @@ use fastrand::Rng;
 use super::book::Trace;
 use super::checks::Checks;
 use super::cluster::{Cluster, SimulatedProcess};
+use super::course::Plan;
+use super::loads::INSTANT_MS;
 use super::network::LinkDelays;
 use servers::Opening;
 
@@ -17,6 +21,12 @@ const CUT_MS: (u64, u64) = (200, 9000);
 
 /// Time for which a single broken link is the only fault. It is longer than a failover.
 const ALONE: Duration = Duration::from_secs(7);
+
+/// Durations of loads under faults, in ms.
+const LOAD_MS: RangeInclusive<u64> = 0..=1500;
+
+/// The same durations in a run with slow loads.
+const SLOW_LOAD_MS: RangeInclusive<u64> = 500..=10_000;
 
 /// Action that undoes a fault.
 #[derive(Debug, Clone)]
@@ -44,15 +54,17 @@ pub(super) struct Faults {
     pause: (u64, u64),
     /// Whether the next fault leaves the leader alone with a gateway.
     strands_leader: bool,
+    /// Whether loads take long, and most faults aim at them.
+    slow_loads: bool,
     /// Next fault, at the start of a run with servers.
     opening: Option<Opening>,
 }
 
 impl Faults {
-    pub(super) fn new(mut rng: Rng, strands_leader: bool, has_servers: bool) -> Self {
+    pub(super) fn new(mut rng: Rng, plan: &Plan) -> Self {
         let slow = rng.bool();
         let pause = if slow { (800, 5000) } else { (100, 2000) };
-        let opening = (has_servers && !strands_leader).then_some(Opening::KilledServer);
+        let opening = (plan.servers > 0 && !plan.strands_leader).then_some(Opening::KilledServer);
         let next = if opening.is_some() {
             servers::FIRST
         } else {
@@ -63,7 +75,8 @@ impl Faults {
             next,
             undoing: Vec::new(),
             pause,
-            strands_leader,
+            strands_leader: plan.strands_leader,
+            slow_loads: plan.slow_loads,
             opening,
         }
     }
@@ -106,6 +119,7 @@ impl Faults {
             undo_one(cluster, checks, &undo, now);
         }
         cluster.network.heal();
+        cluster.loads.set_durations(INSTANT_MS);
         cluster.book.note("everything is whole again");
     }
 
@@ -120,6 +134,16 @@ impl Faults {
     }
 
     fn strike(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
+        let durations_ms = if self.slow_loads {
+            SLOW_LOAD_MS
+        } else {
+            LOAD_MS
+        };
+        cluster.loads.set_durations(durations_ms);
+
+        if self.slow_loads && self.rng.u32(0..3) > 0 {
+            return self.strike_load(cluster, checks, now);
+        }
         if !cluster.servers.is_empty() && self.rng.bool() {
             return self.strike_server(cluster, checks, now);
         }

@@ -110,6 +110,7 @@ impl Script {
             planted: PlantedBug::Nothing,
             partial: false,
             strands_leader: false,
+            slow_loads: false,
             servers: 0,
         };
         let quick = (Duration::from_micros(100), Duration::from_millis(2));
@@ -184,6 +185,27 @@ impl Script {
             }
             Gateway(_) => self.run.cluster.crash_gateway(process.index(), now, true),
         }
+    }
+
+    /// Kills a node if it runs, and starts it with a load of this duration.
+    pub(super) fn restart(&mut self, node: Process, load: Duration) {
+        self.kill(node);
+        self.set_load_time(load);
+        self.run.cluster.start_node(node.index(), self.run.now);
+        self.until(SOON, "the node starts", |script| {
+            let status = script.run.cluster.status(node.index())?;
+            (script.is_loading(node) || status.applied > 0).then_some(())
+        });
+    }
+
+    /// Sets the duration of the loads that begin from now on.
+    pub(super) fn set_load_time(&self, load: Duration) {
+        let ms = u64::try_from(load.as_millis()).unwrap();
+        self.run.cluster.loads.set_durations(ms..=ms);
+    }
+
+    pub(super) fn is_loading(&self, node: Process) -> bool {
+        self.run.cluster.loads.is_loading(node.index())
     }
 
     pub(super) fn freeze(&mut self, process: Process) {
