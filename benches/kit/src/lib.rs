@@ -255,7 +255,7 @@ impl Cluster {
         spawned.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Waits until a node is ready and has caught up. A node answers before it has loaded its state.
+    /// Waits until a node is ready and has caught up. A node already answers while it loads.
     pub async fn until_serving(&mut self, position: usize) {
         self.nodes[position].wait_until_ready(&self.http).await;
 
