@@ -99,7 +99,7 @@ fn simulation_of_servers_with_session_streams_finds_nothing() {
 #[test]
 #[ignore = "a long run: .ci/full long"]
 fn simulation_of_slow_loads_finds_nothing() {
-    let (valid, text) = simulate(&["--slow-loads", "--seeds", "1..7"]);
+    let (valid, text) = simulate(&["--slow-loads", "--seeds", "1..7", "--faults", "40s"]);
     assert!(valid, "{text}");
     for count in [
         "slow loads of a leader's snapshot",

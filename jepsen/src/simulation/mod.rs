@@ -10,7 +10,7 @@
 //! | `runs` | command-line verb: one seed, or many seeds in separate processes |
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
-//! | `checks`, `availability`, `load_checks`, `stream_checks` | invariants checked after each step |
+//! | `checks`, `availability`, `load_checks`, `stream_checks` | checks after each step |
 //! | `warnings` | invariants checked in the logs |
 //! | `cluster`, `servers` | processes |
 //! | `clients`, `prober`, `resumers`, `calls`, `residents` | users and services |

@@ -3,13 +3,14 @@
 //! A fault is a pair of functions on the cluster. The nemesis draws randomly from the requested
 //! faults, each once before it repeats one. It keeps one or two faults active for a while, heals
 //! them, and lets the cluster rest. The history records each step. Only faults that are named for
-//! it, such as `kill-all`, affect a majority of the nodes. The others never do, not even in
-//! combination.
+//! it, such as `kill-all`, and held loads affect a majority of the nodes. The others never do, not
+//! even in combination.
 
 mod choice;
 mod clock;
 mod damage;
 mod disk;
+mod load;
 mod members;
 mod network;
 mod old_copy;
@@ -167,6 +168,10 @@ pub const FAULTS: &[Fault] = &[
     old_copy::OLD_COPY,
     snapshot::SNAPSHOT,
     snapshot::COMPACT,
+    load::KILL,
+    load::KILL_LEADER,
+    load::FROM_LEADER,
+    load::ALL,
     store::KILL,
     store::PAUSE,
     store::ROLLBACK,
@@ -178,9 +183,10 @@ pub const FAULTS: &[Fault] = &[
 ];
 
 /// Faults that `all` selects. It omits the faults that stand for a choice of others, old copies,
-/// which change how the cluster begins, and upgrades without another version of the program. With a
-/// message store, it has the faults of the store in place of those of clocks: after a loss, only a
-/// steady clock makes offsets grow, and the checker places gaps by their offsets.
+/// which change how the cluster begins, upgrades without another version of the program, and held
+/// loads with one. With a message store, it has the faults of the store in place of those of
+/// clocks: after a loss, only a steady clock makes offsets grow, and the checker places gaps by
+/// their offsets.
 pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = Fault> {
     let alone = |fault: &Fault| {
         ![network::PARTITION.name, packets::PACKETS.name, OLD_COPY].contains(&fault.name)
@@ -197,6 +203,7 @@ pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = F
         .filter(alone)
         .filter(fits)
         .filter(move |fault| other_version || fault.name != upgrade::UPGRADE.name)
+        .filter(move |fault| !other_version || fault.family != load::FAMILY)
 }
 
 /// Short description of the faults of a run.
