@@ -250,12 +250,16 @@ async fn a_new_node_serves_nothing_while_it_loads_the_snapshot_of_the_leader() {
     let mut cluster = Cluster::on_failing_disks(1);
     cluster.start_all(&["--snapshot-every", "100"], 0).await;
     let load = Load::start(&cluster.apis(), 1);
-    load.more(400).await;
+    // These 40 entries are more than the leader keeps behind a snapshot.
+    load.more(160).await;
     let users = load.finish().await;
     take_snapshot(&cluster.http, &cluster.node(1).api()).await;
 
     cluster.disk(2).obey(HOLD);
-    cluster.join(2, "learner").await;
+    cluster.start_node(2).await;
+    let add = ["members", "add", "2", &cluster.peer(2), "--no-wait"];
+    wait_for_output(&cluster, &cluster.node(1).api(), &add, 0, "a learner").await;
+
     let api = cluster.node(2).api();
     wait_loading(&cluster.http, &api).await;
     assert_refused(&cluster.http, &api, CACHED_READ).await;
