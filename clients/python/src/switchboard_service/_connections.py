@@ -41,6 +41,20 @@ def _is_wanted(_: logging.LogRecord) -> bool:
 logging.getLogger("httpx").addFilter(_is_wanted)
 
 
+def _require_backends() -> None:
+    """Refuses an httpx without the private attribute below. No request would have a deadline."""
+    for kind in httpx.HTTPTransport, httpx.AsyncHTTPTransport:
+        transport = kind(verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), trust_env=False)
+        if not hasattr(getattr(transport, "_pool", None), "_network_backend"):
+            raise ImportError(
+                f"switchboard-service does not work with httpx {httpx.__version__} and httpcore "
+                f"{httpcore.__version__}; upgrade it, or install httpx 0.28 and httpcore 1.0"
+            )
+
+
+_require_backends()
+
+
 def attempt_of(request: httpx.Request) -> Attempt:
     return cast(Attempt, request.extensions[EXTENSION])
 
