@@ -87,7 +87,7 @@ class LoopThread(Generic[T]):
                 return tenant
             self._tenants.pop(process, None)
 
-        call_at_exit(_close_all, process)
+        call_at_exit(close_all, process)
         host = _private_host() if self._may_block else _shared_host()
         return self._tenants.setdefault(process, _Tenant(host))
 
@@ -235,7 +235,7 @@ def _call_soon(loop: HiddenLoop, owner: Process, callback: Callable[[], object])
             loop.call_soon_threadsafe(callback, context=contextvars.Context())
 
 
-def _close_all() -> None:
+def close_all() -> None:
     awaited: set[_Tenant[Any]] = set()
 
     # The last `on_error` of one adapter can start another one.

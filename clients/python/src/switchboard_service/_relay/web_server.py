@@ -1,6 +1,9 @@
 """Shutdown of the web server around an adapter."""
 
+import asyncio
 import signal
+from collections.abc import Callable
+from typing import Any
 
 
 class WebServer:
@@ -9,8 +12,23 @@ class WebServer:
 
     def __init__(self) -> None:
         # ASGI announces no shutdown before the sockets close. Only this method leads to the server.
-        self._server = getattr(signal.getsignal(signal.SIGTERM), "__self__", None)
+        self._server: Any = getattr(signal.getsignal(signal.SIGTERM), "__self__", None)
 
     @property
     def is_ending(self) -> bool:
         return getattr(self._server, "should_exit", False) is True
+
+    def call_before_termination(self, work: Callable[[], None]) -> None:
+        """Runs a blocking function after the shutdown, before Uvicorn raises SIGTERM again."""
+        server = self._server
+        if not hasattr(server, "_captured_signals"):
+            return
+
+        shutdown = server.shutdown
+
+        async def shut_down_and_work(*arguments: Any, **options: Any) -> None:
+            await shutdown(*arguments, **options)
+            if signal.SIGTERM in server._captured_signals:
+                await asyncio.to_thread(work)
+
+        server.shutdown = shut_down_and_work

@@ -2,5 +2,6 @@
 
 from ._layer import SwitchboardChannelLayer
 from ._middleware import SwitchboardMiddleware
+from ._pubsub import SwitchboardPubSubChannelLayer
 
-__all__ = ["SwitchboardChannelLayer", "SwitchboardMiddleware"]
+__all__ = ["SwitchboardChannelLayer", "SwitchboardMiddleware", "SwitchboardPubSubChannelLayer"]

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import secrets
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -11,8 +12,9 @@ from .._registrations import Registration
 from .._relay import AdapterStatus, Identity, Relay, RelaySettings, Sender, status_of
 from .._relay.keys import check_key, is_refusal
 from .._relay.web_server import WebServer
+from .._reporting import log
 from ._envelope import ADD, CLAIM, DISCARD, ENDING, FLUSH, GROUP, MEMBERSHIP, SEND, WORK, unpack
-from ._inbox import Inbox
+from ._inbox import Entry, Inbox
 from ._inboxes import Inboxes, Limits
 from ._member import CloseHandler, Member
 from ._memberships import Membership, Memberships, NamedMember
@@ -83,6 +85,13 @@ class Exchange:
     def listen(self, name: str) -> None:
         if name not in self.work.held:
             self.soon(partial(self.work.listen, name))
+
+    def put_back(self, name: str, payloads: list[bytes]) -> None:
+        """Returns jobs that a reader has taken, but not begun."""
+        expires = time.monotonic() + self.inboxes.limits.expiry
+        for payload in reversed(payloads):
+            self.inboxes.put_back(name, Entry(expires, payload))
+        self.soon(partial(self.work.forward_soon, name))
 
     # In the thread of the layer
 
@@ -167,11 +176,19 @@ class Exchange:
             for topic in list(registration._topics):
                 self._follow(inbox, topic)
 
+    def _warn_of_flush(self) -> None:
+        if any(inbox.has_consumer and inbox.topics for inbox in self.inboxes.all()):
+            log.warning(
+                "Switchboard: a flush of another process has taken the consumers here out of their groups; "
+                "that of SwitchboardPubSubChannelLayer concerns only its caller"
+            )
+
     def _on_message(self, envelope: bytes) -> Awaitable[object] | None:
         kind, name, body = unpack(envelope)
         if kind == GROUP:
             self.inboxes.fan_out(name, body)
         elif kind == FLUSH:
+            self._warn_of_flush()
             self._flush()
         elif kind == ENDING:
             return self.work.dispatcher.note_end(name)

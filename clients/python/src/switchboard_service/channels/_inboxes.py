@@ -32,6 +32,8 @@ class Inboxes:
         self.limits = limits
         self._lose = lose
         self.readers = 0
+        self.withholds_jobs = False
+        """Whether the process ends, so that a reader in any thread must begin no further job."""
         self._reporter = ErrorReporter()
         self._lock = threading.RLock()
         self._channels: dict[str, Inbox] = {}
@@ -68,6 +70,10 @@ class Inboxes:
             if self._channels.get(inbox.name) is inbox:
                 self._empty(inbox)
                 del self._channels[inbox.name]
+
+    def clear(self, inbox: Inbox) -> None:
+        with self._lock:
+            inbox.entries.clear()
 
     def flush(self) -> None:
         with self._lock:
@@ -197,7 +203,8 @@ class Inboxes:
             while True:
                 with self._lock:
                     self._expire(inbox, time.monotonic())
-                    if (item := inbox.take()) is not None:
+                    is_withheld = self.withholds_jobs and "!" not in name
+                    if not is_withheld and (item := inbox.take()) is not None:
                         return item
 
                     waiter = asyncio.get_running_loop().create_future()

@@ -25,6 +25,7 @@ from ._inbox import CALL, EVENTS, Inbox
 from ._inboxes import CONSUMER_MARK, Limits
 from ._member import NO_HANDLER
 from ._memberships import Membership
+from ._waiting_jobs import WaitingJobs
 
 BASE = "$channels"
 
@@ -89,6 +90,7 @@ class SwitchboardChannelLayer(BaseLayer):
         self._sends = itertools.count()
         limits = Limits(expiry, group_expiry, partial(_capacity_of, weakref.ref(self), capacity))
         self._thread = LoopThread(partial(Exchange, self._settings, limits), may_block=on_error is not None)
+        self._jobs = WaitingJobs(self._thread, self._encode)
 
     async def ready(self) -> None:
         """Opens the session before the first consumer does. Raises `SwitchboardError` if the
@@ -130,6 +132,7 @@ class SwitchboardChannelLayer(BaseLayer):
         exchange = self._thread.get()
 
         if "!" not in channel:
+            self._jobs.guard()
             is_taken = await asyncio.shield(self._run(exchange.work.send(channel, payload)))
         elif (owner := owner_of(channel)) == exchange.name:
             is_taken = exchange.inboxes.put(channel, payload)
@@ -148,6 +151,10 @@ class SwitchboardChannelLayer(BaseLayer):
             self.require_valid_channel_name(channel)
             assert "!" not in channel or owner_of(channel) == exchange.name, "Wrong client prefix"
 
+        if "!" not in channel and channel not in exchange.work.held:
+            self._jobs.guard()
+            self._jobs.note_reader(channel)
+
         item = await exchange.inboxes.receive(channel, None if "!" in channel else partial(exchange.listen, channel))
         return self.deserialize(item) if isinstance(item, bytes) else item
 
@@ -158,6 +165,7 @@ class SwitchboardChannelLayer(BaseLayer):
         self.require_valid_channel_name(channel)
 
         if "!" not in channel:
+            self._jobs.guard()
             await asyncio.shield(self._run(exchange.memberships.add(Membership(channel, topic), time.time_ns())))
         elif (owner := owner_of(channel)) != exchange.name:
             await _request(exchange, pack(ADD, channel, topic.encode()), self._settings.address(owner), joins=topic)
@@ -180,12 +188,7 @@ class SwitchboardChannelLayer(BaseLayer):
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Sends a message to all members of a group. Only processes with a member get it."""
-        topic = self._topic(group)
-        payload = self._encode(message)
-        exchange = self._thread.get()
-
-        exchange.inboxes.fan_out(topic, payload)
-        await self._publish(exchange, pack(GROUP, topic, payload), topic)
+        await self._broadcast(self._topic(group), message)
 
     async def flush(self) -> None:
         """Deletes all messages and groups, in all processes."""
@@ -225,8 +228,16 @@ class SwitchboardChannelLayer(BaseLayer):
     def _open_for_consumer(self, exchange: Exchange, prefix: str = "specific") -> Inbox:
         """The channel queues all events until its consumer is known."""
         exchange.note_consumer()
+        self._jobs.guard()
         name = f"{prefix}.{exchange.name}{CONSUMER_MARK}{secrets.token_hex(12)}"
         return exchange.inboxes.open_for_consumer(name, EVENTS)
+
+    async def _broadcast(self, topic: str, message: dict[str, Any]) -> None:
+        payload = self._encode(message)
+        exchange = self._thread.get()
+
+        exchange.inboxes.fan_out(topic, payload)
+        await self._publish(exchange, pack(GROUP, topic, payload), topic)
 
     async def _publish(self, exchange: Exchange, envelope: bytes, topic: str) -> None:
         """A running server only queues the message. Any other process may end after the call."""
