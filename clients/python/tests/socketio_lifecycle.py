@@ -5,9 +5,15 @@ import logging
 import threading
 import uuid
 from typing import Any
+from unittest import mock
 
-from kit import PATIENCE, eventually, unique
+import socketio
+from kit import APIS, PATIENCE, eventually, unique
 from socketio_kit import App, Browser, ManagerTest
+
+from switchboard_service import _session
+from switchboard_service._relay import outbox
+from switchboard_service.socketio import AsyncSwitchboardManager
 
 # Engine.IO logs the failure of a handler.
 logging.getLogger("engineio.server").setLevel(logging.CRITICAL)
@@ -77,6 +83,34 @@ class AsyncLifecycleTest(ManagerTest):
         wire.resume()
         await entering
 
+    async def test_a_packet_behind_a_join_precedes_the_close_of_its_connection(self) -> None:
+        self.enterContext(mock.patch.object(_session, "OUTAGE", 3600))
+        wire = await self.relay()
+        app = self.app(wire.url)
+        browser = await self.user(app, unique("user"))
+
+        wire.hold()
+        app.manager.basic_enter_room(browser.sid, "/", unique("t:room"))
+        await app.emit("bye", to=browser.sid)
+        connection = app.sio.eio.sockets[app.manager.eio_sid_from_sid(browser.sid, "/")]
+        await app.run(connection.close, wait=False)
+        wire.resume()
+        await browser.gets("bye")
+
+    async def test_the_first_socket_of_a_namespace_does_not_wait_for_the_cluster(self) -> None:
+        self.enterContext(mock.patch.object(_session, "OUTAGE", 3600))
+        wire = await self.relay()
+        app = self.app(wire.url, user=None)
+        connected = threading.Event()
+        app.sio.on("connect", lambda *_: connected.set(), namespace="/chat")
+        browser = await self.browser(app.port)
+        await eventually(lambda: not app.manager.status().pending_changes)
+
+        wire.hold()
+        await browser.send("40/chat,")
+        await eventually(connected.is_set)
+        wire.resume()
+
     async def test_a_socket_enters_the_room_of_a_socket_of_another_server(self) -> None:
         of_host = self.app()
         of_guest = self.app()
@@ -143,6 +177,24 @@ class AsyncLifecycleTest(ManagerTest):
         await eventually(lambda: events[-1] == "regained" and status().healthy)
         await app.run(app.manager.close)
         self.assertEqual(status().state, "closed")
+
+
+class LoopEndTest(ManagerTest):
+    async def test_the_last_emits_outlast_an_event_loop_that_ends_without_close(self) -> None:
+        self.enterContext(mock.patch.object(outbox, "FLUSH", PATIENCE))
+        browser = await self.user(self.app(), unique("user"))
+        manager = AsyncSwitchboardManager(APIS, channel=self.channel, lease=60, deadline=PATIENCE)
+        server = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
+
+        async def serve() -> None:
+            await manager.ready()
+            await eventually(lambda: manager.status().healthy)
+            await server.emit("state", "x" * (5 << 20))
+            await server.emit("left")
+
+        await asyncio.to_thread(asyncio.run, serve())
+        await browser.gets("left")
+        self.assertEqual([event[0] for event in browser.events], ["state", "left"])
 
 
 class BlockingLifecycleTest(AsyncLifecycleTest):

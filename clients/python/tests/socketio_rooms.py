@@ -10,6 +10,8 @@ import unittest
 from typing import Any
 from unittest import mock
 
+from flask import Flask
+from flask_socketio import SocketIO
 from kit import APIS, PATIENCE, effort, eventually, unique
 from socketio_kit import ManagerTest
 
@@ -32,6 +34,18 @@ class SettingsTest(unittest.TestCase):
         for options in mistakes:
             self.assertRaises((TypeError, ValueError), SwitchboardManager, APIS, **options)
         self.assertRaises(ValueError, SwitchboardManager, "redis://127.0.0.1")
+
+    def test_a_channel_that_flask_socketio_ignores_is_named_at_the_start(self) -> None:
+        def options(**own: Any) -> dict[str, Any]:
+            return {"client_manager": SwitchboardManager(APIS, **own), "async_mode": "threading"}
+
+        with self.assertLogs("switchboard_service") as logs:
+            SocketIO(Flask(__name__), channel="direct", **options())
+            SocketIO(channel="factory", **options()).init_app(Flask(__name__))
+            SocketIO(message_queue=None, channel="job", **options(write_only=True))
+            SocketIO(Flask(__name__), channel="same", **options(channel="same"))
+            SocketIO(**options()).init_app(Flask(__name__))
+        self.assertEqual([line.split("'")[1] for line in logs.output], ["direct", "factory", "job"])
 
     def test_a_pattern_has_only_stars_and_takes_linear_time(self) -> None:
         routes = SwitchboardManager(APIS, targeted=["a.b", "x*y*y*y*z", "4*"])._setup.routes

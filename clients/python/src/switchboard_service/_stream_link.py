@@ -65,6 +65,8 @@ class StreamLink:
     def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
         self.pushes = StreamPushes(session.reporter, session.encoder)
         self.reconnects = 0
+        self.last_sender: asyncio.Task[None] | None = None
+        """Task that still needs the stream when the end of the loop has cancelled all tasks."""
         self._session = session
         self._deliveries = deliveries
         self._transport = transport
@@ -104,6 +106,10 @@ class StreamLink:
                 for task in loops:
                     task.cancel()
             await self._end()
+        except asyncio.CancelledError:
+            if self.last_sender and self.last_sender.cancelling():
+                await asyncio.wait([self.last_sender])
+            raise
         finally:
             self.pushes.close()
             for stream in list(self._streams):

@@ -228,8 +228,12 @@ class Outbox:
             self._finish(batch, cause)
 
     async def _flush(self) -> None:
-        """Refuses further messages, and waits for the earlier ones as long as responses come."""
+        """Refuses further messages, and waits for the earlier ones."""
         self._is_closed = True
+        await self._drain()
+
+    async def _drain(self) -> None:
+        """Waits for the queued messages as long as responses come."""
         while self._queue.size:
             self._settled.clear()
             await pause(FLUSH, unless=self._settled)

@@ -103,6 +103,7 @@ class Relay(Outbox):
         self._own_topics = [self.hold(settings.base), self.hold(settings.address(self.name))]
         self._session.background.start(self._report_ends())
         self._sweeper = asyncio.create_task(self._keep_sweeping(), context=contextvars.Context())
+        self._link.last_sender = self._sweeper
 
     @property
     def is_inherited(self) -> bool:
@@ -110,7 +111,7 @@ class Relay(Outbox):
 
     @property
     def has_ended(self) -> bool:
-        return self.is_inherited or self._runtime.has_ended or self._session.is_closing
+        return self.is_inherited or self._runtime.has_ended or self._session.is_closing or self._sweeper.done()
 
     @property
     def is_ready(self) -> bool:
@@ -224,6 +225,8 @@ class Relay(Outbox):
 
     def _may_send(self, batch: OutgoingBatch) -> bool:
         """Holds a message to a topic that this process is joining, so that a reply finds it."""
+        if self._sweeper.cancelling():
+            return True
         if self._join_wait:
             return False
 
@@ -250,8 +253,13 @@ class Relay(Outbox):
                 self._expire_pushes()
                 if self.is_attached:
                     self._send_loss_notice()
+        except asyncio.CancelledError:
+            # The end of the loop cancels this task, and waits for it. The stream needs no task.
+            if self.is_attached and not self._is_closed:
+                self._transmit_soon()
+                await self._drain()
+            raise
         finally:
-            # The end of the loop cancels this task.
             self._shut()
 
     def _expire_pushes(self) -> None:

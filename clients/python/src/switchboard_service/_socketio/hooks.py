@@ -15,6 +15,7 @@ from .._relay import AdapterStatus, RelaySettings, status_of
 from .._relay.keys import check_key
 from .admission import UserFunction, admit
 from .compatibility import HAS_PRE_CONNECT
+from .flask_channel import warn_if_ignored
 from .members import Member
 from .modes import Mode, settled
 from .packet_gate import awaited_joins
@@ -79,6 +80,7 @@ class Hooks:
     """Mixin that precedes a `PubSubManager` of the framework."""
 
     name = "switchboard"
+    channel: str
     server: Any
     json: Any
     rooms: dict[str, dict[Any, Any]]
@@ -138,6 +140,7 @@ class Hooks:
     # Methods that the server calls
 
     def set_server(self, server: Any) -> None:
+        warn_if_ignored(self.channel)
         self._framework.set_server(server)
         self.json = server.packet_class.json
         self._send_packet = server.eio.send_packet
@@ -278,6 +281,9 @@ class Hooks:
         """Ends all sockets of a client. The server stops at the first handler that fails."""
         state = self._current()
         gate = state.gates.get(eio_sid) if state else None
+        if gate:
+            await gate.flush()
+
         peers = list(gate.peers.values()) if gate else []
         for peer in peers:
             peer.release()

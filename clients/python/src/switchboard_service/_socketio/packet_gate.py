@@ -90,6 +90,11 @@ class PacketGate:
         for join in self.joins.copy():
             await self._state.mode.wait(join)
 
+    async def flush(self) -> None:
+        """Sends the packets that wait only for joins, because the connection closes."""
+        while self._size < BYTES_MAX and (packet := self._next()) is not None:
+            await settled(self._state.send_packet(self.eio_sid, packet))
+
     def discard(self) -> None:
         """Drops the packets that have waited for an exclusive user who has lost the place."""
         with self._lock:

@@ -58,6 +58,10 @@ class ServerState:
         self.web_server = WebServer()
 
         self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
+        # The first socket of a namespace would otherwise wait for the directory.
+        for namespace in _declared_namespaces(manager.server):
+            self.relay.hold(self.routes.of_namespace(namespace))
+
         self._questions = Questions(self.relay)
         self.members = Members(self._questions, self._sockets_in)
         self.agreement = Agreement(self.relay, self._questions, setup.routes)
@@ -203,6 +207,11 @@ class ServerState:
                 joins += peer.gate.joins.copy()
         finally:
             change.set_result(None)
+
+
+def _declared_namespaces(server: Any) -> set[str]:
+    listed = [server.namespaces] if isinstance(server.namespaces, str) else server.namespaces
+    return {*server.handlers, *server.namespace_handlers, *listed} - {"*"}
 
 
 async def _joined(change: Future[None], joins: list[Future[None]]) -> None:
