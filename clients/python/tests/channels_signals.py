@@ -11,7 +11,7 @@ from kit import PATIENCE, eventually
 
 
 class Signals(WorkTest):
-    async def keeps_jobs(self, kind: str, signal: int, status: int) -> None:
+    async def keeps_jobs(self, kind: str, signal: int | None, status: int) -> None:
         await Socket(self.layer()).connect()
         await self.has_readers(1, "")
         arguments = "-m", "channels_ending", kind, self.base, self.name
@@ -20,7 +20,8 @@ class Signals(WorkTest):
         try:
             assert process.stdout
             self.assertEqual(await asyncio.wait_for(process.stdout.readline(), PATIENCE), b"waiting\n")
-            process.send_signal(signal)
+            if signal:
+                process.send_signal(signal)
             self.assertEqual(await asyncio.wait_for(process.wait(), PATIENCE), status)
         finally:
             with contextlib.suppress(ProcessLookupError):
@@ -33,10 +34,13 @@ class Signals(WorkTest):
     async def test_a_terminated_worker(self) -> None:
         await self.keeps_jobs("worker", SIGTERM, -SIGTERM)
 
+    async def test_a_worker_that_is_terminated_while_it_takes_a_job(self) -> None:
+        await self.keeps_jobs("receiving", None, -SIGTERM)
+
     async def test_an_interrupted_worker(self) -> None:
         await self.keeps_jobs("worker", SIGINT, 0)
 
-    async def test_a_blocking_command(self) -> None:
+    async def test_a_blocking_command_that_terminates_its_children(self) -> None:
         await self.keeps_jobs("command", SIGTERM, -SIGTERM)
 
     async def test_uvicorn(self) -> None:

@@ -1,6 +1,5 @@
 """Shutdown of the web server around an adapter."""
 
-import asyncio
 import signal
 from collections.abc import Callable
 from typing import Any
@@ -29,6 +28,7 @@ class WebServer:
         async def shut_down_and_work(*arguments: Any, **options: Any) -> None:
             await shutdown(*arguments, **options)
             if signal.SIGTERM in server._captured_signals:
-                await asyncio.to_thread(work)
+                # Stuck calls of the application may occupy all threads of the executor.
+                work()
 
         server.shutdown = shut_down_and_work

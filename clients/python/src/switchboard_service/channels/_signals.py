@@ -13,10 +13,11 @@ from asgiref.sync import AsyncToSync
 from .._processes import Process, this_process
 from .._relay import outbox
 from .._relay.web_server import WebServer
+from .._reporting import log
 from . import _inboxes
 
-LOCKING_MODULES = frozenset((_inboxes.__name__, outbox.__name__, "logging"))
-"""Modules whose locks the last work needs. A signal that interrupts one of them is repeated."""
+BUSY_MODULES = frozenset((_inboxes.__name__, outbox.__name__, "logging", "concurrent.futures._base", "channels.worker"))
+"""Modules that may hold a lock or a job that the last work needs. A signal in one is repeated."""
 
 REPEAT = 0.005
 """Pause before such a repetition, in seconds."""
@@ -29,8 +30,10 @@ class Termination:
         self._last_work = last_work
         self._watched: Process | None = None
         self._repeats = 0
+        self._forking = threading.local()
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._uninstall)
+            os.register_at_fork(before=self._block, after_in_parent=self._unblock, after_in_child=self._unblock)
 
     def watch(self) -> None:
         """Prepares for the signal, unless the application or an unknown server handles it."""
@@ -61,12 +64,21 @@ class Termination:
         if self._is_installed:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
+    def _block(self) -> None:
+        """Python forgets a signal that a handler has caught in the first moments of a child."""
+        if self._is_installed:
+            self._forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+
+    def _unblock(self) -> None:
+        if (mask := vars(self._forking).pop("mask", None)) is not None:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
     def _handle(self, number: int, frame: FrameType | None) -> None:
         # A later handler may call its predecessor, and expects to go on.
         if not self._is_installed:
             return
 
-        if _may_hold_lock(frame) and self._repeats < REPEATS_MAX:
+        if _is_busy(frame) and self._repeats < REPEATS_MAX:
             self._repeats += 1
             threading.Timer(REPEAT, os.kill, (os.getpid(), number)).start()
             return
@@ -75,6 +87,8 @@ class Termination:
         self._uninstall()
         try:
             self._last_work()
+        except Exception:
+            log.exception("Switchboard: the layer has failed to close at SIGTERM; its waiting jobs may be lost")
         finally:
             signal.raise_signal(number)
             # The first process of a container outlives the default action.
@@ -92,5 +106,5 @@ def _has_default_action() -> bool:
     return handler_of(signal.SIGTERM) is None
 
 
-def _may_hold_lock(frame: FrameType | None) -> bool:
-    return any(caller.f_globals.get("__name__") in LOCKING_MODULES for caller, _ in traceback.walk_stack(frame))
+def _is_busy(frame: FrameType | None) -> bool:
+    return any(caller.f_globals.get("__name__") in BUSY_MODULES for caller, _ in traceback.walk_stack(frame))
