@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
+from unittest import mock
 
 import socketio
 import uvicorn
@@ -18,6 +19,7 @@ from websockets.asyncio.client import ClientConnection, connect
 from werkzeug.serving import make_server
 
 from switchboard_service import SwitchboardError
+from switchboard_service._socketio import peers
 from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 
 OPTIONS = {"ping_interval": 3600, "ping_timeout": 3600, "namespaces": "*"}
@@ -167,6 +169,8 @@ class ManagerTest(ClusterTest):
 
     def setUp(self) -> None:
         self.channel = unique("test")
+        # On a busy machine, packets would overtake their joins.
+        self.enterContext(mock.patch.object(peers, "JOIN_WAIT", 3600))
 
     def app(self, apis: Any = APIS, **options: Any) -> App:
         app = App(self.is_async, apis, **{"channel": self.channel, **options})

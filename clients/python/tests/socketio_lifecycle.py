@@ -13,6 +13,7 @@ from socketio_kit import App, Browser, ManagerTest
 
 from switchboard_service import _session
 from switchboard_service._relay import outbox
+from switchboard_service._socketio import peers
 from switchboard_service.socketio import AsyncSwitchboardManager
 
 # Engine.IO logs the failure of a handler.
@@ -82,6 +83,38 @@ class AsyncLifecycleTest(ManagerTest):
 
         wire.resume()
         await entering
+
+    async def test_a_packet_overtakes_a_slow_join_and_only_its_socket_is_told(self) -> None:
+        self.enterContext(mock.patch.object(_session, "OUTAGE", 3600))
+        self.enterContext(mock.patch.object(peers, "JOIN_WAIT", 0.01))
+        wire = await self.relay()
+        app = self.app(wire.url)
+        room = unique("t:room")
+        idle = await self.user(app, unique("user"))
+        browser = await self.user(app, unique("user"))
+
+        wire.hold()
+        for member in idle, browser:
+            app.manager.basic_enter_room(member.sid, "/", room)
+        await app.emit("local", to=browser.sid)
+        await browser.gets("local")
+        self.assertEqual(app.missed, [])
+
+        wire.resume()
+        await eventually(lambda: browser.sid in app.missed)
+        self.assertNotIn(idle.sid, app.missed)
+
+    async def test_no_packet_waits_for_a_join_while_the_cluster_is_lost(self) -> None:
+        self.enterContext(mock.patch.object(_session, "OUTAGE", 3600))
+        wire = await self.relay()
+        app = self.app(wire.url)
+        browser = await self.user(app, unique("user"))
+
+        wire.close()
+        await eventually(lambda: app.manager.status().state == "disconnected")
+        app.manager.basic_enter_room(browser.sid, "/", unique("t:room"))
+        await app.emit("local", to=browser.sid)
+        await browser.gets("local")
 
     async def test_a_packet_behind_a_join_precedes_the_close_of_its_connection(self) -> None:
         self.enterContext(mock.patch.object(_session, "OUTAGE", 3600))

@@ -45,7 +45,8 @@ class SettingsTest(unittest.TestCase):
             SocketIO(message_queue=None, channel="job", **options(write_only=True))
             SocketIO(Flask(__name__), channel="same", **options(channel="same"))
             SocketIO(**options()).init_app(Flask(__name__))
-        self.assertEqual([line.split("'")[1] for line in logs.output], ["direct", "factory", "job"])
+        named = [line.split("'")[1] for line in logs.output if "Flask-SocketIO" in line]
+        self.assertEqual(named, ["direct", "factory", "job"])
 
     def test_a_pattern_has_only_stars_and_takes_linear_time(self) -> None:
         routes = SwitchboardManager(APIS, targeted=["a.b", "x*y*y*y*z", "4*"])._setup.routes

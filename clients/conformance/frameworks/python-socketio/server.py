@@ -26,12 +26,16 @@ import socketio
 from managers import manager_of
 
 from switchboard_service import SwitchboardError
+from switchboard_service._socketio import peers
 from switchboard_service._socketio.modes import AsyncMode, BlockingMode, settled
 
 IS_ASYNC = MODE == "asyncio"
 NAMESPACES = ["/", "/chat", "/control"]
 OPTIONS = {"namespaces": NAMESPACES, "ping_interval": 3600, "ping_timeout": 3600, "max_http_buffer_size": 1 << 24}
 HOST, _, PORT = os.environ["LISTEN"].rpartition(":")
+
+# On a busy machine, packets would overtake their joins.
+vars(peers).update(JOIN_WAIT=3600)
 
 mode = AsyncMode() if IS_ASYNC else BlockingMode()
 sio: Any

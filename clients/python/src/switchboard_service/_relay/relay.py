@@ -123,6 +123,10 @@ class Relay(Outbox):
         return self._link.is_usable()
 
     @property
+    def is_connected(self) -> bool:
+        return self._session.health.state == "connected"
+
+    @property
     def session(self) -> str | None:
         return self._session.id
 
@@ -192,6 +196,17 @@ class Relay(Outbox):
         if self._session.is_confirmed(registration, topic):
             return None
         return self._session.background.start(self._joined(registration, topic, room))
+
+    def tell_missed_after_join(self, registration: Registration, topic: str) -> None:
+        """Tells a socket of a possible loss, as soon as no further message can miss it."""
+        topics = self._session.topics
+        if not self._session.is_open(registration):
+            return
+
+        if topic in registration._topics and topic not in topics.confirmed:
+            topics.rooms[topic].early.add(registration)
+        else:
+            self._session.background.tell(registration._client, "missed")
 
     def leave(self, registration: Registration, topic: str) -> None:
         self._session.leave(registration, topic)

@@ -1,7 +1,8 @@
 """Outgoing packets of one Engine.IO connection, which wait while its client must not get them.
 
 They wait while the lease of an exclusive user has lapsed. They also wait for a join that nobody
-awaits, because a client may act on any packet by asking another server to emit to the room.
+awaits, because a client may act on any packet by asking another server to emit to the room. If
+that wait is cut short, a socket whose packets overtake the join learns of a possible loss.
 """
 
 import contextlib
@@ -12,6 +13,7 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
+from .._relay.outbox import promise
 from .modes import settled
 
 if TYPE_CHECKING:
@@ -44,7 +46,11 @@ class PacketGate:
         """Sockets by namespace."""
         self.joins: set[Future[None]] = set()
         """Joins without a confirmation."""
-        self._unawaited: set[Future[None]] = set()
+        self.passed = 0
+        """Number of the packets that have left."""
+        self._unawaited: dict[Future[None], Future[None]] = {}
+        """Joins that hold packets, each with the end of that hold."""
+        self._passed_at_expiry: dict[Future[None], int] = {}
         self._state = state
         self._lock = threading.RLock()
         self._held: deque[Any] | None = None
@@ -57,6 +63,7 @@ class PacketGate:
     def holds(self, packet: Any) -> bool:
         """Keeps a packet for later, if it has to wait."""
         if self._held is None and not self._unawaited and not self._fenced():
+            self.passed += 1
             return False
 
         with self._lock:
@@ -78,11 +85,23 @@ class PacketGate:
     def begin_join(self, join: Future[None]) -> None:
         self.joins.add(join)
         if not _is_awaited.get():
-            self._unawaited.add(join)
+            self._unawaited[join] = promise()
+
+    def waits_for(self, join: Future[None]) -> bool:
+        return join in self._unawaited
+
+    def stop_waiting(self, join: Future[None]) -> None:
+        if join in self._unawaited:
+            self._passed_at_expiry[join] = self.passed
+            self._unawaited.pop(join).set_result(None)
+
+    def is_overtaken(self, join: Future[None]) -> bool:
+        return join in self._passed_at_expiry and self.passed != self._passed_at_expiry[join]
 
     def end_join(self, join: Future[None]) -> None:
         self.joins.discard(join)
-        self._unawaited.discard(join)
+        self.stop_waiting(join)
+        self._passed_at_expiry.pop(join, None)
         join.set_result(None)
 
     async def joined(self) -> None:
@@ -114,8 +133,8 @@ class PacketGate:
 
     async def _release(self) -> None:
         while count := self._count_or_open():
-            for join in self._unawaited.copy():
-                await self._state.mode.wait(join)
+            for hold in self._unawaited.copy().values():
+                await self._state.mode.wait(hold)
             for peer in self._fenced():
                 if not await peer.may_serve() and peer.is_fenced:
                     self.discard()
@@ -142,6 +161,7 @@ class PacketGate:
 
             if self._size < BYTES_MAX:
                 self._size -= _cost(self._held[0])
+            self.passed += 1
             return self._held.popleft()
 
     async def _disconnect(self) -> None:

@@ -28,6 +28,9 @@ CLOSE_EVENT = "switchboard:close"
 RESERVED_EVENTS = frozenset(("connect", "connect_error", "disconnect"))
 """Events that a client would take for a change of its connection."""
 
+JOIN_WAIT = 0.2
+"""Seconds for which a join that nobody awaits holds the packets of a connected client."""
+
 
 class CloseReason(NamedTuple):
     code: int
@@ -185,9 +188,25 @@ class Peer:
             self._relay.leave(self._registration, topic)
 
         if join and confirmation:
-            confirmation.add_done_callback(lambda _: self.gate.end_join(join))
+            confirmation.add_done_callback(lambda _: self._end_join(topic, join))
+            if self.gate.waits_for(join):
+                self._limit_hold(join)
         elif join:
             self.gate.end_join(join)
+
+    def _limit_hold(self, join: Future[None]) -> None:
+        """A client without any packet is still connecting, and waits as for its user."""
+        if not self._relay.is_connected:
+            self.gate.stop_waiting(join)
+        elif self.gate.passed:
+            # With two halves, a loop that was blocked reads the confirmation first.
+            call_later = self._relay.loop.call_later
+            call_later(JOIN_WAIT / 2, lambda: call_later(JOIN_WAIT / 2, self.gate.stop_waiting, join))
+
+    def _end_join(self, topic: str, join: Future[None]) -> None:
+        if self.gate.is_overtaken(join):
+            self._relay.tell_missed_after_join(self._registration, topic)
+        self.gate.end_join(join)
 
     def tell_missed(self) -> None:
         if not self.is_released:
