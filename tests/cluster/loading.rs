@@ -388,3 +388,33 @@ async fn standalone_tells_the_progress_of_its_node() {
     http.wait_ready(&api).await;
     assert_eq!(http.get(&api, CACHED_READ).await.status, 200);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_entries_with_many_changes_cause_one_snapshot() {
+    let mut cluster = Cluster::found(1);
+    cluster.start_all(&[], 0).await;
+    let api = cluster.node(1).api();
+    let http = &cluster.http;
+
+    let open = json!({ "gateway": "busy", "nonce": "n", "lease_ms": 60_000 });
+    let opened = http.post(&api, "/v1/sessions", open).await.body;
+    let path = format!("/v1/sessions/{}/batch", opened["session"].as_str().unwrap());
+    for seq in 1..=30 {
+        let ops: Vec<_> = (seq * 1000..(seq + 1) * 1000)
+            .map(|serial| json!({ "op": "register", "serial": serial, "user": format!("u{serial}") }))
+            .collect();
+        let answer = http
+            .post(&api, &path, json!({ "seq": seq, "ops": ops }))
+            .await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
+
+    let snapshots = eventually("the node takes a snapshot", async || {
+        let count = http
+            .metric(&api, "switchboard_raft_snapshot_duration_seconds_count")
+            .await;
+        (count > 0.0).then_some(count)
+    })
+    .await;
+    assert_eq!(snapshots, 1.0);
+}
