@@ -103,6 +103,7 @@ class Relay(Outbox):
         self._own_topics = [self.hold(settings.base), self.hold(settings.address(self.name))]
         self._session.background.start(self._report_ends())
         self._sweeper = asyncio.create_task(self._keep_sweeping(), context=contextvars.Context())
+        self._link.last_sender = self._sweeper
 
     @property
     def is_inherited(self) -> bool:
@@ -110,7 +111,7 @@ class Relay(Outbox):
 
     @property
     def has_ended(self) -> bool:
-        return self.is_inherited or self._runtime.has_ended or self._session.is_closing
+        return self.is_inherited or self._runtime.has_ended or self._session.is_closing or self._sweeper.done()
 
     @property
     def is_ready(self) -> bool:
@@ -120,6 +121,10 @@ class Relay(Outbox):
     @property
     def is_attached(self) -> bool:
         return self._link.is_usable()
+
+    @property
+    def is_connected(self) -> bool:
+        return self._session.health.state == "connected"
 
     @property
     def session(self) -> str | None:
@@ -192,6 +197,17 @@ class Relay(Outbox):
             return None
         return self._session.background.start(self._joined(registration, topic, room))
 
+    def tell_missed_after_join(self, registration: Registration, topic: str) -> None:
+        """Tells a socket of a possible loss, as soon as no further message can miss it."""
+        topics = self._session.topics
+        if not self._session.is_open(registration):
+            return
+
+        if topic in registration._topics and topic not in topics.confirmed:
+            topics.rooms[topic].early.add(registration)
+        else:
+            self._session.background.tell(registration._client, "missed")
+
     def leave(self, registration: Registration, topic: str) -> None:
         self._session.leave(registration, topic)
 
@@ -224,6 +240,8 @@ class Relay(Outbox):
 
     def _may_send(self, batch: OutgoingBatch) -> bool:
         """Holds a message to a topic that this process is joining, so that a reply finds it."""
+        if self._sweeper.cancelling():
+            return True
         if self._join_wait:
             return False
 
@@ -250,8 +268,13 @@ class Relay(Outbox):
                 self._expire_pushes()
                 if self.is_attached:
                     self._send_loss_notice()
+        except asyncio.CancelledError:
+            # The end of the loop cancels this task, and waits for it. The stream needs no task.
+            if self.is_attached and not self._is_closed:
+                self._transmit_soon()
+                await self._drain()
+            raise
         finally:
-            # The end of the loop cancels this task.
             self._shut()
 
     def _expire_pushes(self) -> None:
