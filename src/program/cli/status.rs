@@ -32,7 +32,7 @@ const EXAMPLES: &str = r#"Examples:
   switchboard status
   switchboard status --wait --timeout 30s       # for scripts: wait until the cluster is ready
   switchboard status --wait=clients             # the same, and a gateway accepts clients
-  switchboard status --wait=nodes --timeout 30m # before the next restart: every node serves
+  switchboard status --wait=nodes --timeout 1h  # before the next restart: every node serves
   switchboard status --api https://a.example --key-file ops.key -o yaml"#;
 
 /// Arguments of `status`.
