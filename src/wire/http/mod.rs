@@ -20,6 +20,7 @@ mod messages;
 mod push;
 mod push_bodies;
 mod push_stats;
+mod servers;
 mod sessions;
 mod state;
 #[cfg(feature = "directory")]
@@ -69,6 +70,10 @@ pub use push::{
 };
 pub use push_bodies::{PushBatch, PushBody, PushItem, UsersPushBody, storing};
 pub use push_stats::{FailingGateway, OutageCause, PushCounts, PushOutage, PushResults, PushStats};
+pub use servers::{
+    EndedServer, FindingLevel, RefusedStream, SERVER_HEADER, Server, ServerApplication,
+    ServerEndCause, ServerEndCounts, ServerFinding, ServerList, ServerState, StreamRefusalCause,
+};
 pub use sessions::{
     BatchAnswer, DeliverAnswer, DeliverBody, DeliverManyAnswer, DeliverResult, EndSessionBody,
     OpAnswer, OpenSessionBody, ReleaseBody, ReleaseRequest, RenewAnswer, RenewBody, SessionBody,
