@@ -136,7 +136,8 @@ groups:
           runbook: docs/operate/runbook.md#switchboardnoquorum
 
       # A cluster with a majority, of which no scraped gateway takes clients. If no gateway was among
-      # the targets for a day, as with custom gateways, the sessions in the directory decide.
+      # the targets for a day, as with custom gateways, the sessions in the directory decide. Own
+      # servers are no gateways, and need one of ours. Nodes up to 0.4.0 only count all sessions.
       - alert: SwitchboardNoGateway
         expr: |
           group by (namespace, switchboard_cluster, switchboard_cluster_id) (
@@ -146,7 +147,10 @@ groups:
           and on (switchboard_cluster_id) (
             last_over_time(switchboard:target:last_seen{role="gateway"}[1d])
             or switchboard_process_info{role="directory"} and on (namespace, job, instance) (
-              (switchboard_sessions_undrained or switchboard_sessions) == 0 and switchboard_raft_has_quorum == 1
+              switchboard_raft_has_quorum == 1 and (
+                (switchboard_gateways_undrained or switchboard_sessions_undrained or switchboard_sessions) == 0
+                or switchboard_carriers_undrained == 0 and max_over_time(switchboard_servers[1d]) > 0
+              )
             )
           )
           unless on (switchboard_cluster_id) (
@@ -386,6 +390,96 @@ groups:
           summary: >-
             {{ $labels.instance }} can't register most of its new clients.
           runbook: docs/operate/runbook.md#switchboardregistrationsfailing
+
+  - name: switchboard-servers
+    rules:
+      # Refusals per second. A server that is shut out tries again every few seconds.
+      - record: switchboard:target:stream_refusals
+        expr: |
+          (rate(switchboard_session_stream_refusals_total[2m]) > 0)
+          * on (namespace, job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+            topk by (namespace, job, instance) (1, switchboard_process_info)
+
+      # Refusals per second that a deploy explains: the successor of each closed server may try some
+      # addresses in vain before it finds its carrier.
+      - record: switchboard:cluster:deploy_refusals
+        expr: |
+          5 * sum by (switchboard_cluster_id) (
+            rate(switchboard_server_ends_total{cause="closed"}[2m])
+            * on (namespace, job, instance) group_left (switchboard_cluster_id)
+              topk by (namespace, job, instance) (1, switchboard_process_info{role="directory"})
+          )
+
+      - alert: SwitchboardStreamsRefused
+        expr: |
+          sum by (namespace, switchboard_cluster, switchboard_cluster_id, cause) (
+            switchboard:target:stream_refusals{cause!="draining"}
+            unless switchboard:target:stream_refusals{cause=~"limit|not_a_gateway"}
+              < on (switchboard_cluster_id) group_left () switchboard:cluster:deploy_refusals
+          ) > 0.05
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.switchboard_cluster }} keeps refusing the streams of your servers
+            ({{ $labels.cause }}).
+          runbook: docs/operate/runbook.md#switchboardstreamsrefused
+
+      # The part after `or` is for servers that have lost their streams, as by a restart.
+      - alert: SwitchboardStreamsStranded
+        expr: |
+          switchboard_gateway_draining == 1 and on (namespace, job, instance) (
+            switchboard_session_streams > 0
+            or switchboard:target:stream_refusals{cause="draining"} > 0.05
+            unless switchboard:target:stream_refusals
+              < on (switchboard_cluster_id) group_left () switchboard:cluster:deploy_refusals
+          )
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} is drained, but servers find no other carrier.
+          runbook: docs/operate/runbook.md#switchboardstreamsstranded
+
+      # Three crashes; `increase` extrapolates two to a little more. Only the leader of the moment
+      # counts an end, so the rule adds up all nodes.
+      - alert: SwitchboardServersCrashing
+        expr: |
+          sum by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            increase(switchboard_server_ends_total{cause="crashed"}[15m])
+            * on (namespace, job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              topk by (namespace, job, instance) (1, switchboard_process_info{role="directory"})
+          ) > 2.5
+        labels: {severity: warning}
+        annotations:
+          summary: Several servers of {{ $labels.switchboard_cluster }} have crashed.
+          runbook: docs/operate/runbook.md#switchboardserverscrashing
+
+      - alert: SwitchboardServersCutOff
+        expr: |
+          sum by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            increase(switchboard_server_ends_total{cause="cut_off"}[10m])
+            * on (namespace, job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              topk by (namespace, job, instance) (1, switchboard_process_info{role="directory"})
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Servers of {{ $labels.switchboard_cluster }} have lost their leases.
+          runbook: docs/operate/runbook.md#switchboardserverscutoff
+
+      # A stall ends with the lease at the latest, so the rule looks for one in a quarter of the
+      # scrapes.
+      - alert: SwitchboardServersStalled
+        expr: |
+          group by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            switchboard_process_info{role="gateway"} and on (namespace, job, instance)
+              quantile_over_time(0.75, switchboard_session_streams_stalled[5m]) > 0
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Servers of {{ $labels.switchboard_cluster }} often do not read their pushes.
+          runbook: docs/operate/runbook.md#switchboardserversstalled
 
   - name: switchboard-deliveries
     rules:

@@ -81,12 +81,10 @@ fn alerts_and_the_dashboard_use_metrics_that_exist() {
 #[test]
 fn every_alert_has_an_entry_in_the_runbook_and_a_test_in_which_it_fires_and_does_not() {
     let shipped = |name: &str| read(&format!("deploy/monitoring/{name}.yaml"));
-    let (rules, tests) = (
-        shipped("alerts"),
-        ["alerts.test", "clusters.test", "lasting.test"]
-            .map(shipped)
-            .concat(),
-    );
+    let rules = shipped("alerts");
+    let tests = ["alerts", "clusters", "lasting", "servers"]
+        .map(|name| shipped(&format!("{name}.test")))
+        .concat();
     let runbook = read("docs/operate/runbook.md");
     let mut entries: BTreeSet<&str> = runbook
         .lines()

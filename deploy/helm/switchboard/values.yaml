@@ -157,7 +157,7 @@ ingress:
 # Peer ports admit only the pods of this release, and the port for clients everybody.
 networkPolicy:
   enabled: true
-  # Peers that reach the APIs: your services, and Prometheus. Default: all pods of the cluster.
+  # Peers that reach the APIs: your services, your own servers and Prometheus. Default: all pods.
   apiFrom:
     - namespaceSelector: {}
 

@@ -32,7 +32,7 @@ spec:
 {{- range list "-api" "-api-fallback" }}
 ---
 {{- if eq . "-api" }}
-# API for services.
+# API for services, and for the session streams of own servers.
 {{- else }}
 # API for services while the nodes have no majority: no gateway is ready then, but pushes continue.
 {{- end }}
