@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::clock;
 use super::message::{Delivery, Outcome};
-use super::operation::{Operation, Registration};
+use super::operation::{EndReason, Operation, Registration};
 use super::owned_name::{Loss, OwnedName};
 use super::repeated::RepeatedMessages;
 use crate::http_api::Error;
@@ -226,20 +226,23 @@ impl Names {
 
     /// Removes the mailbox of a name, and then unregisters it.
     pub(super) fn give_up(&self, connection: &str) {
-        if let Some(serial) = self.forget(connection) {
-            self.state()
-                .queue
-                .push_back(Operation::Unregister { serial });
+        if let Some(unregister) = self.forget(connection) {
+            self.state().queue.push_back(unregister);
             self.queued.notify_one();
         }
     }
 
-    /// Removes the mailbox of a name that is not registered. Returns its serial.
-    pub(super) fn forget(&self, connection: &str) -> Option<u64> {
+    /// Removes the mailbox of a name. Returns the operation that a registered name then needs.
+    pub(super) fn forget(&self, connection: &str) -> Option<Operation> {
         let mut state = self.state();
         let mailbox = state.mailboxes.remove(connection)?;
         self.held.send_replace(state.mailboxes.len());
-        Some(mailbox.serial)
+
+        let reason = mailbox.loss.borrow().as_ref().and_then(EndReason::of);
+        Some(Operation::Unregister {
+            serial: mailbox.serial,
+            reason,
+        })
     }
 
     /// Queues the claim of a name.

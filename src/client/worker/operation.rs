@@ -8,12 +8,35 @@ use tokio::sync::oneshot;
 
 use super::claim::{Claim, Policy};
 use super::clock;
-use super::owned_name::OwnedName;
+use super::owned_name::{Loss, OwnedName};
 use switchboard_wire::http::{ErrorDetail, OpAnswer};
 
 /// Age of a claim up to which it may take a name from its owner. Later, that owner may have the
 /// newer claim.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(2);
+
+/// Code of a release for another owner.
+const CODE_SUPERSEDED: u16 = 4004;
+
+/// Reason that watches and the history show for a name that was taken from the program.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum EndReason {
+    Kicked,
+    Superseded,
+    Drained,
+}
+
+impl EndReason {
+    pub(super) fn of(loss: &Loss) -> Option<Self> {
+        match loss {
+            Loss::Released { code, .. } if *code == CODE_SUPERSEDED => Some(Self::Superseded),
+            Loss::Released { .. } => Some(Self::Kicked),
+            Loss::Drained => Some(Self::Drained),
+            Loss::LeaseOver | Loss::Stopped => None,
+        }
+    }
+}
 
 /// Change of one name.
 #[derive(Debug)]
@@ -21,6 +44,7 @@ pub(super) enum Operation {
     Register(Registration),
     Unregister {
         serial: u64,
+        reason: Option<EndReason>,
     },
     Meta {
         serial: u64,
@@ -73,6 +97,8 @@ pub(super) enum OperationBody<'a> {
     },
     Unregister {
         serial: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reason: Option<EndReason>,
     },
     Meta {
         serial: u64,
@@ -103,7 +129,10 @@ impl Operation {
                     meta: claim.meta.as_deref(),
                 }
             }
-            Self::Unregister { serial } => OperationBody::Unregister { serial: *serial },
+            Self::Unregister { serial, reason } => OperationBody::Unregister {
+                serial: *serial,
+                reason: *reason,
+            },
             Self::Meta {
                 serial,
                 meta,
@@ -187,13 +216,17 @@ mod tests {
             answer,
             mailbox: None,
         });
+        let unregister = Operation::Unregister {
+            serial: 9,
+            reason: EndReason::of(&Loss::Drained),
+        };
         let batch = Batch {
             seq: 2,
-            ops: vec![register.body(), OperationBody::Unregister { serial: 9 }],
+            ops: vec![register.body(), unregister.body()],
         };
         let ops = json!([
             { "op": "register", "serial": 0, "user": "a/b", "policy": "multi", "max": 3, "device": "group", "meta": { "v": 1 } },
-            { "op": "unregister", "serial": 9 },
+            { "op": "unregister", "serial": 9, "reason": "drained" },
         ]);
         assert_eq!(
             serde_json::to_value(&batch).unwrap(),
