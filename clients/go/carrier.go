@@ -129,7 +129,7 @@ func (r *Registry) search() {
 	for r.wantsCarrier() {
 		if c.rounds > 0 && isKeyRefused {
 			r.pauseSearch(refusedKeyPause)
-		} else if c.rounds > eagerRounds && r.session.mayLive() {
+		} else if c.rounds > eagerRounds && r.isSearchUrgent() {
 			r.pauseSearch(backoff(eagerRounds))
 		} else if c.rounds > 0 {
 			r.pauseSearch(backoff(c.rounds))
@@ -144,6 +144,14 @@ func (r *Registry) search() {
 	}
 
 	c.isSearching = false
+}
+
+// isSearchUrgent reports whether a pause endangers the session. A drained carrier serves it for
+// any time.
+func (r *Registry) isSearchUrgent() bool {
+	s := r.carrier.current
+	isOnlyMoving := s.holdsSession() && s.mustMove && !s.isSilent() && r.session.failures == 0
+	return r.session.mayLive() && !isOnlyMoving
 }
 
 func (r *Registry) wantsCarrier() bool { return r.carrier.isWanted && r.ctx.Err() == nil }

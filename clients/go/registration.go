@@ -26,6 +26,17 @@ const (
 	closeWait = time.Second
 )
 
+// endReason tells watches and the history why a connection has ended.
+type endReason string
+
+const (
+	endUnnamed      endReason = ""
+	endKicked       endReason = "kicked"
+	endSuperseded   endReason = "superseded"
+	endSlowConsumer endReason = "slow_consumer"
+	endDrained      endReason = "drained"
+)
+
 // Policy limits the connections of a user in the whole cluster.
 type Policy string
 
@@ -169,7 +180,12 @@ func (o *RegisterOptions) encodeMeta() *Error {
 func (reg *Registration) Unregister() {
 	reg.registry.mu.Lock()
 	defer reg.registry.mu.Unlock()
-	reg.end(ErrClosed)
+
+	why := endUnnamed
+	if reg.registry.session.draining {
+		why = endDrained
+	}
+	reg.end(ErrClosed, why)
 	reg.registry.syncChanges()
 }
 
@@ -348,7 +364,7 @@ func (reg *Registration) enqueue(j job) bool {
 
 	if !reg.registry.enqueue(&reg.callbacks, j) {
 		reg.registry.logRarely("slow", "closing a socket of %q, because it reads too slowly", reg.user)
-		reg.evict(ErrClosed, closeSlowConsumer, "slow_consumer")
+		reg.evict(ErrClosed, endSlowConsumer, closeSlowConsumer, "slow_consumer")
 		return false
 	}
 	return true
@@ -389,9 +405,9 @@ func (reg *Registration) tellMissedWithLease() {
 }
 
 // evict stops serving a socket, and then closes it.
-func (reg *Registration) evict(cause error, code int, reason string) {
+func (reg *Registration) evict(cause error, why endReason, code int, reason string) {
 	if reg.err == nil {
-		reg.end(cause)
+		reg.end(cause, why)
 		closed := make(chan struct{})
 		reg.closed = closed
 		reg.registry.spawn(func() {
@@ -402,7 +418,7 @@ func (reg *Registration) evict(cause error, code int, reason string) {
 	}
 }
 
-func (reg *Registration) end(cause error) {
+func (reg *Registration) end(cause error, why endReason) {
 	if reg.err != nil {
 		return
 	}
@@ -419,7 +435,7 @@ func (reg *Registration) end(cause error) {
 		r.session.unsent.Remove(reg.unsent)
 		reg.unsent = nil
 	} else {
-		r.session.unsent.PushBack(unregistration(reg.serial))
+		r.session.unsent.PushBack(unregistration{reg.serial, why})
 	}
 
 	for _, m := range reg.memberships {

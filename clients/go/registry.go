@@ -31,6 +31,9 @@ const (
 // RegistrySettings configure a [Registry]. Only Settings.APIs is required.
 type RegistrySettings struct {
 	Settings
+	// Application is the name under which operators see all processes of this program: by default
+	// OTEL_SERVICE_NAME, or the name of the main package.
+	Application string
 	// Name is that of this process, unique in the cluster: HOST-PID-RANDOM by default.
 	Name string
 	// URL is the one for clients, which other servers get as that of an [Owner].
@@ -109,6 +112,7 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 		return nil, err
 	}
 
+	settings.Application = orDefault(settings.Application, defaultApplication())
 	settings.Name = orDefault(settings.Name, defaultName())
 	settings.Lease = orDefault(settings.Lease, defaultLease)
 	settings.CallsMax = orDefault(settings.CallsMax, defaultCallsMax)
@@ -239,7 +243,7 @@ func (r *Registry) shutDown(ctx context.Context) error {
 	r.health.close()
 	r.announceChange()
 	for _, registration := range r.registrations {
-		registration.end(ErrClosed)
+		registration.end(ErrClosed, endUnnamed)
 	}
 
 	flushing, cancel := context.WithTimeout(ctx, flushPushesTime)

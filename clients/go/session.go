@@ -56,10 +56,15 @@ type sessionState struct {
 	isOutage    bool
 }
 
-// unregistration is the serial of a socket to unregister.
-type unregistration uint64
+// unregistration is a socket to unregister.
+type unregistration struct {
+	serial uint64
+	reason endReason
+}
 
-func (d unregistration) operation() operation { return operation{Op: "unregister", Serial: uint64(d)} }
+func (d unregistration) operation() operation {
+	return operation{Op: "unregister", Serial: d.serial, Reason: d.reason}
+}
 
 type operation struct {
 	Op     string `json:"op"`
@@ -68,7 +73,8 @@ type operation struct {
 	// With Since, a later session does not take the user from a newer socket.
 	Since uint64 `json:"since,omitempty"`
 	*RegisterOptions
-	Topics []string `json:"topics,omitempty"`
+	Topics []string  `json:"topics,omitempty"`
+	Reason endReason `json:"reason,omitempty"`
 
 	// The result of a register goes to registration, and that of a join to topic.
 	registration *Registration
@@ -278,8 +284,13 @@ func (r *Registry) renew(sent time.Time, answer syncResponse) {
 }
 
 func (r *Registry) release(request release) {
+	why := endKicked
+	if request.Code == closeSuperseded {
+		why = endSuperseded
+	}
+
 	if reg := r.find(request.Connection); reg != nil {
-		reg.evict(ErrClosed, request.Code, request.Reason)
+		reg.evict(ErrClosed, why, request.Code, request.Reason)
 	}
 }
 
@@ -380,7 +391,7 @@ func (reg *Registration) settle(result operationResult, missed map[*Registration
 		}
 
 		reg.owner = result.Error.Owner
-		reg.evict(errorf(result.Error.Code, "%s", result.Error.Message), code, result.Error.Code)
+		reg.evict(errorf(result.Error.Code, "%s", result.Error.Message), endUnnamed, code, result.Error.Code)
 	case result.Granted != 0:
 		// Between two sessions, and before the first grant, no push was sent here.
 		if reg.served && !reg.granted {

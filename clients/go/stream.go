@@ -88,7 +88,10 @@ func (r *Registry) dial(way *route, within time.Duration) (*stream, *Error) {
 		ReadBufferSize:  readBufferBytes,
 	}
 	address := "ws" + strings.TrimPrefix(way.base, "http") + "/v1/sessions:stream"
-	socket, refusal, err := dialer.DialContext(ctx, address, way.header)
+	header := way.header.Clone()
+	header.Set(descriptionHeader, describeProcess(r.settings.Application))
+
+	socket, refusal, err := dialer.DialContext(ctx, address, header)
 	if err != nil && refusal != nil {
 		// The dialer has the start of the body in memory, so reading it does not fail.
 		body, _ := io.ReadAll(refusal.Body)

@@ -60,10 +60,10 @@ func (byUser socketsByUser) supersede(reg *Registration) (operations []operation
 
 		// The place has to be free before the registration, so the unregistration moves from the
 		// end of the queue into this batch.
-		other.evict(ErrClosed, closeSuperseded, "")
+		other.evict(ErrClosed, endSuperseded, closeSuperseded, "")
 		unsent := &reg.registry.session.unsent
 		unsent.Remove(unsent.Back())
-		operations = append(operations, unregistration(other.serial).operation())
+		operations = append(operations, unregistration{other.serial, endSuperseded}.operation())
 	}
 	return operations
 }

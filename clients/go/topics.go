@@ -5,10 +5,13 @@ package switchboard
 import (
 	"container/list"
 	"context"
+	"strings"
 )
 
 type topicState struct {
 	byName map[string]*topic
+	// hasWarnedOfPattern says that the log has its line about a topic with a star.
+	hasWarnedOfPattern bool
 	// lastVersion counts the changes of all members, so no topic has the same version twice.
 	lastVersion uint64
 	// watchers wait for the next change of the members of a topic.
@@ -93,6 +96,11 @@ func (reg *Registration) StartJoin(topic string) *PendingJoin {
 	}
 	if reg.err != nil {
 		return join.finish(ErrClosed)
+	}
+
+	if !r.topics.hasWarnedOfPattern && strings.Contains(topic, "*") {
+		r.topics.hasWarnedOfPattern = true
+		r.logf(Logger.Warn, "the topic %q is no pattern: its subscribers get only the pushes to exactly this name", topic)
 	}
 
 	m := reg.subscribe(topic)

@@ -6,6 +6,7 @@ import * as delivery from './delivery.js';
 import * as ledger from './ledger.js';
 import * as mistakes from './mistakes.js';
 import * as monitoring from './monitoring.js';
+import * as operators from './operators.js';
 import * as outages from './outages.js';
 import * as payloads from './payloads.js';
 import * as rooms from './rooms.js';
@@ -40,13 +41,17 @@ export const STEADY = new Map([
   ['kick', control.kick],
   ['ban', control.ban],
   ['drain', control.drain],
+  ['reasons', operators.reasons],
+  ['description', operators.description],
   ['calls', calls.overlappingCalls],
   ['call-ends', calls.endsOfCalls],
   ['server-calls', calls.callsOfServers],
   ['limits', mistakes.limits],
+  ['pattern', mistakes.pattern],
   ['awkward-payloads', payloads.awkwardPayloads],
   ['wrong-key', mistakes.wrongKey],
   ['apps', control.apps],
+  ['drained-carriers', operators.drainedCarriers],
 ]);
 
 /**

@@ -58,6 +58,20 @@ export async function limits(trial) {
 }
 
 /** @param {Trial} trial */
+export async function pattern(trial) {
+  const { process } = await trial.testbed.server('single');
+  const client = await trial.connect('single');
+  for (const topic of ['room:*', 'hall:*']) {
+    await client.join(topic);
+    await trial.pushes.deliver(trial.service, { topic }, [client]);
+  }
+
+  const lines = () => process.log.split('\n').filter((line) => line.includes('pattern'));
+  await eventually('the log says that a topic is no pattern', () => lines().length > 0);
+  assert.equal(lines().length, 1, `the log has ${show(lines())}`);
+}
+
+/** @param {Trial} trial */
 export async function wrongKey(trial) {
   const server = await trial.testbed.server('misconfigured');
   const [exclusive, client] = [trial.open(server, { policy: 'oldest_wins' }), trial.open(server)];

@@ -4,6 +4,7 @@ import { randomBytes } from 'node:crypto';
 import { pushPath } from '../harness/service.js';
 import { eventually, later, show } from '../harness/time.js';
 import { CLOSE, assertClosed } from './control.js';
+import { offlineReason } from './workers.js';
 
 /**
  * @import { Client } from '../harness/client.js'
@@ -89,7 +90,7 @@ export async function slowClient(trial) {
     return client.closure;
   });
   await assertClosed(client, [CLOSE.slow], 'slow_consumer');
-  await service.lists(client.user, []);
+  assert.equal(await offlineReason(trial, client), 'slow_consumer');
 
   const hasGrown = (/** @type {number} */ count) => count > before.droppedWrites;
   await statusBecomes(witness, { queuedWrites: 0, droppedWrites: hasGrown });

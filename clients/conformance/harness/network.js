@@ -27,6 +27,8 @@ export async function reserveNetwork() {
 
 /** TCP relay to an API. While it is cut, it resets every connection. */
 export class Relay {
+  /** All connections so far. */
+  connections = 0;
   /** Connections that were reset at their start. */
   refusals = 0;
   isCut = false;
@@ -104,6 +106,7 @@ export class Relay {
 
   /** @param {Socket} socket */
   #accept(socket) {
+    this.connections++;
     if (this.isCut) {
       this.refusals++;
       // A reset after the request gives each attempt the same error.

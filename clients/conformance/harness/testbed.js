@@ -113,6 +113,16 @@ export class Testbed {
     return server;
   }
 
+  /**
+   * Starts a server like `single` with further variables. The caller ends it.
+   * @param {Record<string, string>} variables
+   */
+  async startWith(variables) {
+    const server = this.start('custom', this.#command, { ...this.settings('single'), variables });
+    await server.listening;
+    return server;
+  }
+
   /** Starts a second cluster, which keeps no data, and a server for it. The caller ends both. */
   async startDevelopment() {
     const host = `${this.#network}.${BYTES.development}`;

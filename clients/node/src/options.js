@@ -10,6 +10,7 @@ const RANGE = ['since', 'last', 'limit'];
 const CONNECTIONS = ['connections', 'connectionId'];
 const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
 const CLUSTER = ['apis', 'key', 'app', 'ca'];
+// Without `application`, whose near misses, such as `applicationId`, are properties of the caller.
 const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'reattachMs', 'callsMax'];
 const POLICY = ['policy', 'per', 'max'];
 const CALLBACKS = ['onDrain', 'onError', 'onRecovery', 'onClusterLost', 'onClusterRegained'];

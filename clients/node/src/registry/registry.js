@@ -10,6 +10,7 @@ import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
 import { closeWhenDropped, forgetClosed } from './abandoned.js';
+import { descriptionHeader } from './description.js';
 import { Dispatcher } from './dispatch.js';
 import { Health } from './health.js';
 import { HttpLink } from './http-link.js';
@@ -41,6 +42,8 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
 
 /**
  * @typedef {object} ProcessSettings
+ * @property {string} [application] name under which operators see all processes of this program; by
+ *   default `OTEL_SERVICE_NAME`, or the name in pm2, of the package or of the script
  * @property {string} [gateway] name of this process, unique in the cluster; by default its host,
  *   its process ID and a random part
  * @property {string} [url] URL for clients, which other servers get as that of an `owner`
@@ -72,6 +75,8 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {Session} session
  * @property {Log} log
  * @property {(kind: Anonymous, client: Client) => Registration} addAnonymous
+ * @property {(registration: Registration, topic: string) => Promise<boolean>} join for a room,
+ *   whose name may have a `*`
  * @property {(topics: string[]) => void} tellMissed
  * @property {(push: EncodedPush) => Promise<PushResult>} push needs a session stream
  */
@@ -90,6 +95,7 @@ export class Registry {
   #droppable;
   #serial = 0;
   #isStarted = false;
+  #hasWarnedOfPattern = false;
   /** @type {Promise<void> | undefined} */
   #closing;
 
@@ -102,6 +108,7 @@ export class Registry {
         if (!registry.#session.isClosed) registry.#session.add(entry);
         return entry;
       },
+      join: (registration, topic) => registry.#join(registration, topic),
       tellMissed: (topics) => registry.#dispatcher.tellMissed({ topics }),
       push: (push) => /** @type {StreamLink} */ (registry.#link).push({}, push),
     });
@@ -132,7 +139,8 @@ export class Registry {
 
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
-      this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
+      const headers = { ...cluster.headers, ...descriptionHeader(settings.application) };
+      this.#link = new StreamLink(session, log, { cluster, headers, ca, dispatcher, identity, reattachMs });
       if (!isWantedWhenIdle(settings)) this.#droppable = { session, link: this.#link, log };
       return;
     }
@@ -240,7 +248,25 @@ export class Registry {
    * @param {string} topic 1 to 128 bytes, in an app up to 200
    * @returns {Promise<boolean>} false if the socket is closed, or leaves the topic, first
    */
-  async join({ serial }, topic) {
+  join(registration, topic) {
+    this.#warnOfPattern(topic);
+    return this.#join(registration, topic);
+  }
+
+  /** @param {string} topic */
+  #warnOfPattern(topic) {
+    if (this.#hasWarnedOfPattern || typeof topic !== 'string' || !topic.includes('*') || topicError(topic)) return;
+
+    this.#hasWarnedOfPattern = true;
+    const effect = 'its subscribers get only the pushes to exactly this name';
+    this.#log.error(new Error(`the topic ${JSON.stringify(topic)} is no pattern: ${effect}`));
+  }
+
+  /**
+   * @param {Registration} registration
+   * @param {string} topic
+   */
+  async #join({ serial }, topic) {
     const error = topicError(topic);
     if (error) throw this.#log.refusal('topic', error);
     const session = this.#session;

@@ -37,7 +37,9 @@ const REASON_BYTES_MAX = 123;
 /**
  * @typedef {{ code: string, message: string, temporary: boolean, owner?: Owner }} Failure
  * @typedef {{ granted?: number | null, pending?: true, error?: Failure }} Result
- * @typedef {{ op: 'register' | 'unregister', serial: number, policy?: string }} SocketOperation
+ * @typedef {'kicked' | 'superseded' | 'slow_consumer' | 'drained'} EndReason
+ * @typedef {{ op: 'register' | 'unregister', serial: number, policy?: string,
+ *   reason?: EndReason }} SocketOperation
  * @typedef {{ ops: (SocketOperation | TopicOperation)[], seq?: number, pending: number[] }} Batch
  * @typedef {{ connection: string, code: number, reason?: string }} Release
  * @typedef {{ session: string, serve_ms: number, renew_every_ms: number, results: Result[],
@@ -147,8 +149,11 @@ export class Session {
     this.onChange();
   }
 
-  /** @param {Entry} entry */
-  remove(entry) {
+  /**
+   * @param {Entry} entry
+   * @param {EndReason | undefined} reason for watches and the history; none if the client has left
+   */
+  remove(entry, reason = this.draining ? 'drained' : undefined) {
     const { serial } = entry;
     if (!this.sockets.delete(serial)) return;
 
@@ -161,7 +166,7 @@ export class Session {
     if (!entry.anonymous) {
       this.#registrations--;
       const wasUnsent = this.#unsent.delete(serial);
-      if (!wasUnsent) this.#unsent.set(serial, { op: 'unregister', serial });
+      if (!wasUnsent) this.#unsent.set(serial, { op: 'unregister', serial, reason });
     }
 
     this.#calls.disconnect(serial);
@@ -242,7 +247,7 @@ export class Session {
   evictSlow(entry) {
     this.#droppedWrites++;
     this.#log.refusal('slow', new Error(`a socket of ${entry.fields.user} is closed, because it reads too slowly`));
-    this.#evict(entry, CLOSE.slow, 'slow_consumer');
+    this.#evict(entry, CLOSE.slow, 'slow_consumer', 'slow_consumer');
   }
 
   /**
@@ -340,7 +345,7 @@ export class Session {
   /** @param {Release} request */
   release({ connection, code, reason = '' }) {
     const entry = this.find(connection);
-    if (entry) this.#evict(entry, code, reason);
+    if (entry) this.#evict(entry, code, reason, code === CLOSE.superseded ? 'superseded' : 'kicked');
   }
 
   /** Stops serving everybody. */
@@ -399,7 +404,7 @@ export class Session {
   #supersede(entries) {
     const operations = [];
     for (const entry of entries) {
-      if (this.sockets.has(entry.serial)) this.#evict(entry, CLOSE.superseded, '');
+      if (this.sockets.has(entry.serial)) this.#evict(entry, CLOSE.superseded, '', 'superseded');
 
       const operation = this.#unsent.get(entry.serial);
       this.#unsent.delete(entry.serial);
@@ -507,10 +512,11 @@ export class Session {
    * Stops serving a socket, and then closes it.
    * @param {Entry} entry
    * @param {number} code
-   * @param {string} reason
+   * @param {string} reason for the client
+   * @param {EndReason} [endReason] for the directory
    */
-  #evict(entry, code, reason) {
-    this.remove(entry);
+  #evict(entry, code, reason, endReason) {
+    this.remove(entry, endReason);
     const { read } = new TextEncoder().encodeInto(reason, new Uint8Array(REASON_BYTES_MAX));
     this.#log.guard(() => entry.client.close(code, reason.slice(0, read)));
   }

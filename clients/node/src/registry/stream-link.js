@@ -42,6 +42,7 @@ const LOGGED_CLOSE_CODES = [1008, 1009, 4401];
 /**
  * @typedef {object} StreamParts
  * @property {Cluster} cluster
+ * @property {object} headers of the handshake
  * @property {string | Buffer | undefined} ca
  * @property {Dispatcher} dispatcher
  * @property {{ lease_ms: number }} identity fields that open a session
@@ -86,13 +87,13 @@ export class StreamLink {
    * @param {Log} log
    * @param {StreamParts} parts
    */
-  constructor(session, log, { cluster, ca, dispatcher, identity, reattachMs }) {
+  constructor(session, log, { cluster, headers, ca, dispatcher, identity, reattachMs }) {
     this.#session = session;
     this.#log = log;
     this.#cluster = cluster;
     this.#identity = identity;
     this.#reattachMs = reattachMs;
-    this.#options = { headers: cluster.headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
+    this.#options = { headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
     this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
     this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log);
@@ -173,6 +174,12 @@ export class StreamLink {
     return !this.#isStopped && (!stream || stream.isLeaving || stream.isSilent || this.#isSyncFailing);
   }
 
+  /** Whether a pause endangers the session. A drained carrier serves it for any time. */
+  get #isUrgent() {
+    const isOnlyMoving = this.#current?.isLeaving && !this.#current.isSilent && !this.#isSyncFailing;
+    return this.#session.mayLive && !isOnlyMoving;
+  }
+
   /** Tries one address after the other, until the session has a stream that is not in doubt. */
   async #seek() {
     if (this.#isSeeking) return;
@@ -181,7 +188,7 @@ export class StreamLink {
 
     while (this.#needsCarrier) {
       const failed = this.#rounds++;
-      if (failed > 0) await this.#pause(backoff(this.#session.mayLive ? Math.min(failed, EAGER_ROUNDS) : failed));
+      if (failed > 0) await this.#pause(backoff(this.#isUrgent ? Math.min(failed, EAGER_ROUNDS) : failed));
       await this.#tryAll();
     }
     this.#isSeeking = false;

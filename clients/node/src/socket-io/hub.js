@@ -150,7 +150,7 @@ export class Hub {
    */
   async join(registration, topic) {
     this.routes.joining.set(topic, (this.routes.joining.get(topic) ?? 0) + 1);
-    const isJoined = await this.registry.join(registration, topic).catch(() => false);
+    const isJoined = await this.internals.join(registration, topic).catch(() => false);
 
     const others = (this.routes.joining.get(topic) ?? 1) - 1;
     if (others > 0) this.routes.joining.set(topic, others);
@@ -246,8 +246,8 @@ export class Hub {
 
   /** Opens a session with only the address of this server. A successor may have its name by now. */
   #reopen() {
-    const { apis, key, app, ca, leaseMs, onMessage, onError, onRecovery } = this.#registrySettings;
-    const registry = new Registry({ apis, key, app, ca, leaseMs, onMessage, onError, onRecovery });
+    const { apis, key, app, application, ca, leaseMs, onMessage, onError, onRecovery } = this.#registrySettings;
+    const registry = new Registry({ apis, key, app, application, ca, leaseMs, onMessage, onError, onRecovery });
     this.#carrier = { registry, ...internalsOf(registry) };
 
     const { session } = this.#carrier;

@@ -10,6 +10,7 @@ from . import _calls, _pushes
 from ._calls import CallResult
 from ._clients import Client
 from ._deliveries import MessageHandler
+from ._description import application_name
 from ._encoding import Encoder, Json, listed, milliseconds, present
 from ._errors import SwitchboardError
 from ._failover import ATTEMPT, Call, Cluster
@@ -19,6 +20,7 @@ from ._processes import Process, abandon, this_process
 from ._pushes import PushResult
 from ._reading import read_json
 from ._registrations import Registration, checked
+from ._reporting import log
 from ._runtime import Runtime, Settings
 from ._session import Session
 from ._status import ClusterHandlers, Status
@@ -54,6 +56,7 @@ class Registry:
         self,
         apis: str | Iterable[str],
         *,
+        application: str | None = None,
         gateway: str | None = None,
         deliver_url: str | None = None,
         key: str | None = None,
@@ -74,6 +77,9 @@ class Registry:
         cluster; default: host, process ID and a random part. A silent process leaves the directory
         after `lease` seconds, 3 to 60. A closed stream ends the session after `reattach` seconds;
         default: 0.25 on a direct connection to a gateway, and the lease behind a proxy.
+
+        Operators see all processes of a program under its `application`; default:
+        `OTEL_SERVICE_NAME`, or the name of the project, package or script.
 
         `url` is for clients: other servers get it as that of an `owner`. `calls_max` limits the
         open calls to all sockets. `on_message`, a function or a coroutine function, gets the pushes
@@ -113,13 +119,14 @@ class Registry:
             "reattach_ms": milliseconds(reattach),
         }
         handlers = ClusterHandlers(on_cluster_lost, on_cluster_regained)
-        self._settings = Settings(link, present(opening), calls_max, on_message, handlers)
+        self._settings = Settings(link, application_name(application), present(opening), calls_max, on_message, handlers)
         self._encoder = encoder
         self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)
         # A key can belong to an app. The cluster then has the last word.
         self._topic_bytes_max = APP_TOPIC_BYTES_MAX if key or app else TOPIC_BYTES_MAX
 
         self._draining = asyncio.Event()
+        self._has_warned_of_pattern = False
         self._closed_in: Process | None = None
         self._locks: dict[Process, threading.Lock] = {}
         """Lock of the start in each process, because a fork can copy a taken one."""
@@ -212,6 +219,11 @@ class Registry:
             if runtime:
                 runtime.session.reporter.note("topic", f"a socket can't join its {error}")
             raise
+
+        if "*" in topic and not self._has_warned_of_pattern:
+            self._has_warned_of_pattern = True
+            effect = "its subscribers get only the pushes to exactly this name"
+            log.warning("Switchboard: the topic %r is no pattern: %s", topic, effect)
 
         if runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic)):
             return True

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from ._deliveries import Deliveries, MessageHandler
+from ._description import description_header
 from ._encoding import Json
 from ._http_link import HttpLink
 from ._processes import this_process
@@ -34,6 +35,7 @@ T = TypeVar("T")
 @dataclass(frozen=True)
 class Settings:
     transport: AsyncTransport
+    application: str
     opening: Json
     """Fields of the request that opens a session, without the nonce."""
     calls_max: int
@@ -53,7 +55,8 @@ class Runtime:
             self.link = HttpLink(self.session, settings.transport, identity)
             context = None
         else:
-            self.link = StreamLink(self.session, self.deliveries, settings.transport, identity)
+            headers = description_header(settings.application)
+            self.link = StreamLink(self.session, self.deliveries, settings.transport, identity, headers)
             # The request that happens to come first must not lend its trace to all deliveries.
             context = contextvars.Context()
 

@@ -10,7 +10,7 @@ import itertools
 import threading
 import time
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ._clients import Background, Client
 from ._encoding import Encoder, Json, decode, encode, present
@@ -46,6 +46,9 @@ SUPERSEDED = 4004
 
 CONNECTION_LIMIT = 4105
 """Close code for a user at the connection limit."""
+
+EndReason = Literal["kicked", "superseded", "slow_consumer", "drained"]
+"""Reason for watches and the history. A client that has left by itself has none."""
 
 
 class _Takeover(NamedTuple):
@@ -138,7 +141,10 @@ class Session:
             self.sockets[serial] = guest
         return guest
 
-    def unregister(self, registration: Registration) -> None:
+    def unregister(self, registration: Registration, reason: EndReason | None = None) -> None:
+        if reason is None and self._draining.is_set():
+            reason = "drained"
+
         serial = registration.serial
         with self._lock:
             if not self.is_open(registration):
@@ -147,20 +153,21 @@ class Session:
             del self.sockets[serial]
             # A socket that comes and goes during an outage leaves nothing in the queue.
             if self._unsent.pop(serial, None) is None and not registration._is_guest:
-                self._unsent[serial] = {"op": "unregister", "serial": serial}
+                self._unsent[serial] = present({"op": "unregister", "serial": serial, "reason": reason})
 
         self.calls.disconnect(serial)
         self.in_loop(lambda: self._forget(registration))
 
-    def evict(self, registration: Registration, code: int, reason: str) -> None:
-        """Stops serving a socket, and then closes it."""
-        self.unregister(registration)
+    def evict(self, registration: Registration, code: int, reason: str, end_reason: EndReason | None = None) -> None:
+        """Stops serving a socket, and then closes it. The client gets `code` and `reason`."""
+        self.unregister(registration, end_reason)
         text = reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore")
         registration._closing = self.background.tell(registration._client, "close", code, text)
 
     def release(self, request: Json) -> None:
         if registration := self.find(request["connection"]):
-            self.evict(registration, request["code"], request.get("reason") or "")
+            end_reason: EndReason = "superseded" if request["code"] == SUPERSEDED else "kicked"
+            self.evict(registration, request["code"], request.get("reason") or "", end_reason)
 
     def enter(self, registration: Registration, topic: str) -> Room:
         room = self.topics.add(registration, topic)
@@ -366,7 +373,7 @@ class Session:
         """Closes sockets, and takes the operations that unregister them out of the queue."""
         operations = []
         for registration in filter(self.is_open, registrations):
-            self.evict(registration, SUPERSEDED, "")
+            self.evict(registration, SUPERSEDED, "", "superseded")
             operations.append(self._unsent.pop(registration.serial))
         return operations
 

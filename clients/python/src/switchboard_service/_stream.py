@@ -71,9 +71,9 @@ class Stream:
     def local_address(self) -> str | None:
         return self._socket.local_address
 
-    async def open(self, tls: ssl.SSLContext, seconds: float) -> None:
+    async def open(self, tls: ssl.SSLContext, headers: dict[str, bytes], seconds: float) -> None:
         """Waits for the `hello`. Raises the reason why there is none."""
-        connecting = asyncio.create_task(self._socket.connect(tls, self.attempt))
+        connecting = asyncio.create_task(self._socket.connect(tls, headers, self.attempt))
         try:
             if not await in_time(self._opened, seconds):
                 self.close(f"no WebSocket within {seconds:g} s")

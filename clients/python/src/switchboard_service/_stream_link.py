@@ -62,7 +62,14 @@ HINTS = {
 
 
 class StreamLink:
-    def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
+    def __init__(
+        self,
+        session: Session,
+        deliveries: Deliveries,
+        transport: AsyncTransport,
+        identity: Json,
+        headers: dict[str, bytes],
+    ) -> None:
         self.pushes = StreamPushes(session.reporter, session.encoder)
         self.reconnects = 0
         self.last_sender: asyncio.Task[None] | None = None
@@ -71,6 +78,7 @@ class StreamLink:
         self._deliveries = deliveries
         self._transport = transport
         self._identity = identity
+        self._headers = headers
 
         self._current: Stream | None = None
         self._streams: dict[Stream, None] = {}
@@ -78,6 +86,7 @@ class StreamLink:
         self._attachments = itertools.count(1)
         self._has_synced = False
         """Whether a `sync` has succeeded since the latest search for a carrier began."""
+        self._is_sync_failing = False
         transport.cluster.prefer_any()
 
         self._needs_carrier = asyncio.Event()
@@ -109,6 +118,10 @@ class StreamLink:
         except asyncio.CancelledError:
             if self.last_sender and self.last_sender.cancelling():
                 await asyncio.wait([self.last_sender])
+                # An adapter ends with its loop. The cluster would take a mere close for a crash.
+                if self.is_usable():
+                    self._session.fence()
+                    await self._end()
             raise
         finally:
             self.pushes.close()
@@ -172,6 +185,7 @@ class StreamLink:
             self._seek_carrier()
 
     def _synced(self, stream: Stream, request: Json, sent: float, response: Json | SwitchboardError) -> bool:
+        self._is_sync_failing = isinstance(response, SwitchboardError)
         if isinstance(response, SwitchboardError):
             self._sync_failed(stream, response)
             return False
@@ -224,9 +238,14 @@ class StreamLink:
                 return
 
             self._lost_carrier.clear()
-            limit = EAGER_PAUSE_MAX if self._session.may_live() else PAUSE_MAX
+            limit = EAGER_PAUSE_MAX if self._is_urgent() else PAUSE_MAX
             longest = min(PAUSE_FIRST * 2 ** min(rounds, 16), limit)
             await pause(longest * random.uniform(0.5, 1), unless=self._lost_carrier)
+
+    def _is_urgent(self) -> bool:
+        """Whether a pause endangers the session. A drained carrier serves it for any time."""
+        is_only_moving = self._current and self._current.must_move and self.is_usable() and not self._is_sync_failing
+        return self._session.may_live() and not is_only_moving
 
     async def _is_still_searching(self) -> bool:
         """Waits until the session needs a carrier. Returns False if that need is a new one."""
@@ -275,7 +294,7 @@ class StreamLink:
         self._streams[stream] = None
 
         try:
-            await stream.open(self._transport.pools.tls(), opening)
+            await stream.open(self._transport.pools.tls(), self._headers, opening)
             if self._needs_carrier.is_set():
                 await self._attach(stream, self._attempt_timeout(ATTACHING, rounds))
         except SwitchboardError as error:

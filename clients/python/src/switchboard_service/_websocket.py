@@ -73,11 +73,11 @@ class WebSocket(asyncio.Protocol):
         self._is_flush_due = False
         self._is_timer_set = False
 
-    async def connect(self, tls: ssl.SSLContext, attempt: Attempt) -> None:
-        """Starts the handshake. Any failure goes to `on_close`."""
+    async def connect(self, tls: ssl.SSLContext, headers: dict[str, bytes], attempt: Attempt) -> None:
+        """Starts the handshake, with further headers. Any failure goes to `on_close`."""
         try:
             request = self._protocol.connect()
-            for name, value in self._headers.items():
+            for name, value in (self._headers | headers).items():
                 request.headers[name] = value.decode()
             self._protocol.send_request(request)
 

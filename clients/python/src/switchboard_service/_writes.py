@@ -102,7 +102,7 @@ class Writes:
             return {"status": "gone"}
         if registration._overdue_writes >= OVERDUE_MAX:
             self._session.dropped_writes += 1
-            self._session.evict(registration, TOO_SLOW, "slow_consumer")
+            self._session.evict(registration, TOO_SLOW, "slow_consumer", end_reason="slow_consumer")
             return {"status": "slow"}
         return None if self._session.serves(registration) else self._fenced(registration)
 

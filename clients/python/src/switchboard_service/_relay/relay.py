@@ -20,6 +20,7 @@ from .._pushes import Offline
 from .._registrations import Registration
 from .._registry import Registry
 from .._reporting import log
+from .._session import EndReason
 from .._stream_link import StreamLink
 from .._stream_pushes import StreamPush
 from .._topics import Room
@@ -76,6 +77,7 @@ class Relay(Outbox):
             ca=settings.ca,
             lease=settings.lease,
             reattach=settings.reattach,
+            application=settings.application,
             gateway=settings.gateway,
             on_cluster_lost=settings.on_cluster_lost,
             on_cluster_regained=settings.on_cluster_regained,
@@ -175,8 +177,8 @@ class Relay(Outbox):
     def register(self, identity: Identity, client: Client) -> Registration:
         return self._session.register(client, identity)
 
-    def unregister(self, registration: Registration) -> None:
-        self._session.unregister(registration)
+    def unregister(self, registration: Registration, reason: EndReason | None = None) -> None:
+        self._session.unregister(registration, reason)
 
     def replace(self, guest: Registration, registration: Registration) -> None:
         """Passes the topics of a guest on, without a change of the directory."""

@@ -5,6 +5,7 @@ import hashlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
+from .._description import application_name
 from .._errors import SwitchboardError
 from .._failover import ATTEMPT, Cluster
 from .._pools import Authorities
@@ -21,6 +22,7 @@ class RelaySettings:
     ca: Authorities = field(default=None, repr=False)
     lease: float | None = None
     reattach: float | None = None
+    application: str | None = None
     gateway: str | None = None
     on_error: Callable[[SwitchboardError], object] | None = None
     on_cluster_lost: Callable[[SwitchboardError], object] | None = None
@@ -29,6 +31,7 @@ class RelaySettings:
     """Time for all attempts of a request of a process without a session."""
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "application", application_name(self.application))
         if not isinstance(self.apis, str):
             object.__setattr__(self, "apis", tuple(self.apis))
         if self.deadline is not None and not self.deadline > 0:

@@ -43,6 +43,7 @@ RELAY_OPTIONS = (
     "ca",
     "lease",
     "reattach",
+    "application",
     "gateway",
     "deadline",
     "on_error",
@@ -57,6 +58,7 @@ class Options(TypedDict, total=False):
     ca: Authorities
     lease: float | None
     reattach: float | None
+    application: str | None
     gateway: str | None
     channel: str
     write_only: bool

@@ -1,6 +1,7 @@
 """Client managers for `socketio.AsyncServer`, and for `socketio.Server` and Flask-SocketIO."""
 
 import asyncio
+import weakref
 from collections.abc import Iterable
 from typing import Any, Unpack
 
@@ -14,6 +15,8 @@ from .hooks import MEMBERS_TIMEOUT, Hooks, Options
 from .members import Member
 from .modes import AsyncMode, BlockingMode, check_patches, run
 from .server_state import ServerState
+
+_started: weakref.WeakSet["AsyncSwitchboardManager"] = weakref.WeakSet()
 
 
 class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
@@ -76,7 +79,18 @@ class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
         if self._state and self._state.relay.is_inherited:
             abandon(self._state)
         self._state = self._make_state()
+
+        _started.add(self)
+        self._state.web_server.call_after_shutdown(_close_started)
         return self._state
+
+
+async def _close_started() -> None:
+    """Ends the sessions of this loop. The cluster would take the end of Uvicorn for a crash."""
+    for manager in list(_started):
+        state = manager._current()
+        if state and state.relay.loop is asyncio.get_running_loop() and state.relay.is_attached:
+            await manager.close()
 
 
 class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]

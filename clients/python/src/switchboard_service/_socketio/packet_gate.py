@@ -57,6 +57,10 @@ class PacketGate:
         self._size = 0
 
     @property
+    def has_overflowed(self) -> bool:
+        return self._size >= BYTES_MAX
+
+    @property
     def is_idle(self) -> bool:
         return not self.peers and self._held is None
 

@@ -157,7 +157,7 @@ class Peer:
 
     def _end(self) -> None:
         for registration in filter(None, (self._registration, self._candidate)):
-            self._relay.unregister(registration)
+            self._relay.unregister(registration, "slow_consumer" if self.gate.has_overflowed else None)
 
     async def _register(self, identity: Identity) -> None:
         if self.is_released:

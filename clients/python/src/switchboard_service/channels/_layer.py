@@ -53,6 +53,7 @@ class SwitchboardChannelLayer(BaseLayer):
         ca: Authorities = None,
         lease: float | None = None,
         reattach: float | None = None,
+        application: str | None = None,
         gateway: str | None = None,
         expiry: float = 60,
         group_expiry: float = 86400,
@@ -80,6 +81,7 @@ class SwitchboardChannelLayer(BaseLayer):
             ca=ca,
             lease=lease,
             reattach=reattach,
+            application=application,
             gateway=gateway,
             on_error=on_error,
             on_cluster_lost=on_cluster_lost,
@@ -95,6 +97,7 @@ class SwitchboardChannelLayer(BaseLayer):
     async def ready(self) -> None:
         """Opens the session before the first consumer does. Raises `SwitchboardError` if the
         cluster refuses the key. In an outage it returns after 3 s."""
+        self._jobs.guard()
         await self._run(self._thread.get().check_key())
 
     def status(self) -> AdapterStatus:

@@ -55,6 +55,7 @@ final class Carriers implements SessionStream.Listener {
     private final Reactor reactor;
     private final Log log;
     private final Cluster cluster;
+    private final String description;
     private final long leaseMs;
     private final Owner owner;
     private final Reactor.Timer pause;
@@ -78,10 +79,11 @@ final class Carriers implements SessionStream.Listener {
     /** Rounds since the last good sync. A carrier that attaches and then fails counts, too. */
     private int rounds;
 
-    Carriers(Reactor reactor, Log log, Cluster cluster, long leaseMs, Owner owner) {
+    Carriers(Reactor reactor, Log log, Cluster cluster, String description, long leaseMs, Owner owner) {
         this.reactor = reactor;
         this.log = log;
         this.cluster = cluster;
+        this.description = description;
         this.leaseMs = leaseMs;
         this.owner = owner;
         this.pause = reactor.timer();
@@ -114,7 +116,9 @@ final class Carriers implements SessionStream.Listener {
             return KEY_PAUSE_MS;
         }
 
-        int counted = owner.mayLive() ? Math.min(rounds, EAGER_ROUNDS) : rounds;
+        // A drained carrier serves the session for any time.
+        boolean isOnlyMoving = current() != null && current.isMoving && !current.isSilent();
+        int counted = owner.mayLive() && !isOnlyMoving ? Math.min(rounds, EAGER_ROUNDS) : rounds;
         return Attempts.backoff(PAUSE_MS_FIRST, counted - 1);
     }
 
@@ -200,7 +204,7 @@ final class Carriers implements SessionStream.Listener {
 
         long withinMs = attemptTimeoutMs(OPEN_MS);
         try {
-            stream.open(withinMs);
+            stream.open(description, withinMs);
         } finally {
             // The time starts here, because the first opening loads many classes.
             attemptTimer.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
@@ -273,6 +277,10 @@ final class Carriers implements SessionStream.Listener {
         if (stream == current) {
             current = null;
             isWanted = true;
+            // The long pause of a move counts on this stream.
+            if (stream.isMoving && pause.isRunning()) {
+                pause.start(0, this::lookUp);
+            }
         } else if (stream == candidate) {
             candidate = null;
             attemptTimer.stop();

@@ -1,7 +1,5 @@
 package switchboard.service;
 
-import java.net.InetAddress;
-import java.net.UnknownHostException;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.UUID;
@@ -25,6 +23,7 @@ public final class Registry implements Sender, AutoCloseable {
         private static final int HOST_BYTES_MAX = 64;
         private static final int URL_BYTES_MAX = 4096;
 
+        String application;
         String url;
         long leaseMs = 10_000;
         Long reattachMs;
@@ -41,6 +40,15 @@ public final class Registry implements Sender, AutoCloseable {
 
         @Override
         Builder self() {
+            return this;
+        }
+
+        /**
+         * Name under which operators see all processes of this program. The default, also for null,
+         * is {@code OTEL_SERVICE_NAME}, or the package of the class that builds the registry.
+         */
+        public Builder application(String value) {
+            application = value;
             return this;
         }
 
@@ -118,17 +126,8 @@ public final class Registry implements Sender, AutoCloseable {
             }
 
             String random = UUID.randomUUID().toString().substring(0, 8);
-            return Names.truncated(host(), HOST_BYTES_MAX) + "-" + ProcessHandle.current().pid() + "-" + random;
-        }
-
-        /** Containers have the variable, which saves a lookup of the name. */
-        private static String host() {
-            try {
-                String host = System.getenv("HOSTNAME");
-                return host != null ? host : InetAddress.getLocalHost().getHostName();
-            } catch (UnknownHostException unresolved) {
-                return "java";
-            }
+            String host = Names.truncated(Description.host().orElse("java"), HOST_BYTES_MAX);
+            return host + "-" + ProcessHandle.current().pid() + "-" + random;
         }
     }
 
@@ -195,7 +194,8 @@ public final class Registry implements Sender, AutoCloseable {
     /** Unregisters a closed socket, which also leaves its topics. Can be repeated. */
     public void unregister(Registration registration) {
         synchronized (session.reactor) {
-            session.sockets.unregister(own(registration));
+            Sockets.EndReason reason = session.isDraining() ? Sockets.EndReason.DRAINED : null;
+            session.sockets.unregister(own(registration), reason);
         }
     }
 

@@ -79,7 +79,7 @@ final class Session implements Carriers.Owner {
         // A key can select an app, so only the cluster knows whether the lower limit applies.
         boolean mayHaveApp = settings.app != null || settings.key != null;
         topics = new Topics(sockets, changes, log, mayHaveApp ? Names.APP_TOPIC_BYTES_MAX : Names.NAME_BYTES_MAX);
-        carriers = new Carriers(reactor, log, cluster, leaseMs, this);
+        carriers = new Carriers(reactor, log, cluster, Description.of(settings.application), leaseMs, this);
         outbox = new Outbox(reactor, log, carriers::current);
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
         calls = new OpenCalls(reactor, sockets, settings.callsMax);
@@ -367,7 +367,7 @@ final class Session implements Carriers.Owner {
         if (state == State.NEW || state == State.RUNNING) {
             state = State.CLOSING;
             health.close();
-            sockets.all().forEach(sockets::unregister);
+            sockets.all().forEach(socket -> sockets.unregister(socket, null));
             outage.stop();
             ready.completeExceptionally(new IllegalStateException("the registry is closed"));
 
@@ -393,15 +393,26 @@ final class Session implements Carriers.Owner {
         SessionStream stream = carriers.current();
         ObjectNode body = Json.object().put("fenced", true);
         if (stream != null && !stream.isSilent()) {
-            stream.request("end", body, (status, response) -> finish());
+            stream.request("end", body, (status, response) -> {
+                if (status == 204 || status == 410) {
+                    finish();
+                } else {
+                    endByRequest(body);
+                }
+            });
         } else if (sockets.session() != null) {
-            Cluster.Request request =
-                    new Cluster.Request("DELETE", "/v1/sessions/" + sockets.session(), Json.write(body), true);
-            new RepeatedRequest<>(cluster, request, CLOSING_MS, 0, (answer, lost) -> true, error -> false).start()
-                    .thenRunAsync(this::finish, reactor::execute);
+            endByRequest(body);
         } else {
             finish();
         }
+    }
+
+    /** Tries all gateways. The cluster would take a stream that merely closes for a crash. */
+    private void endByRequest(ObjectNode body) {
+        Cluster.Request request =
+                new Cluster.Request("DELETE", "/v1/sessions/" + sockets.session(), Json.write(body), true);
+        new RepeatedRequest<>(cluster, request, CLOSING_MS, 0, (answer, lost) -> true, error -> false).start()
+                .thenRunAsync(this::finish, reactor::execute);
     }
 
     private void finish() {

@@ -81,11 +81,12 @@ final class SessionStream {
         this.ack = reactor.timer();
     }
 
-    void open(long withinMs) {
+    void open(String description, long withinMs) {
         CompletableFuture<WebSocket> opening = endpoint.exchange(http -> {
             WebSocket.Builder builder =
                     http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs + HANDSHAKE_GRACE_MS));
             endpoint.api.headers().forEach(builder::header);
+            builder.header(Description.HEADER, description);
             return builder.buildAsync(endpoint.api.stream(), frames);
         });
 

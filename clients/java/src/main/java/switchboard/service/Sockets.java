@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -22,6 +23,9 @@ final class Sockets {
     private static final int CODE_CONNECTION_LIMIT = 4105;
     private static final int CODE_SLOW = 4130;
     private static final int REASON_BYTES_MAX = 123;
+
+    /** Reason for watches and the history. It is null for a client that has left by itself. */
+    enum EndReason { KICKED, SUPERSEDED, SLOW_CONSUMER, DRAINED }
 
     /** Call of a method of a client. */
     interface Callback {
@@ -66,7 +70,7 @@ final class Sockets {
         return socket;
     }
 
-    void unregister(Registration socket) {
+    void unregister(Registration socket, EndReason reason) {
         if (!open.remove(socket.serial, socket)) {
             return;
         }
@@ -76,6 +80,9 @@ final class Sockets {
         behind.remove(socket);
 
         ObjectNode operation = Json.object().put("op", "unregister").put("serial", socket.serial);
+        if (reason != null) {
+            operation.put("reason", reason.name().toLowerCase(Locale.ROOT));
+        }
         changes.toggle(socket.serial, new Changes.Change(operation, () -> { }, result -> { }));
 
         onClosed.accept(socket);
@@ -83,16 +90,18 @@ final class Sockets {
     }
 
     /** Stops serving a socket, and then closes it. */
-    void evict(Registration socket, int code, String reason) {
+    void evict(Registration socket, int code, String reason, EndReason endReason) {
         if (socket != null && socket.isOpen) {
-            unregister(socket);
+            unregister(socket, endReason);
             Threads.callback(() -> guard(() -> socket.client.close(code, Names.truncated(reason, REASON_BYTES_MAX))));
         }
     }
 
     void release(JsonNode request) {
         Registration socket = find(request.path("connection").asText());
-        evict(socket, request.path("code").asInt(), request.path("reason").asText(""));
+        int code = request.path("code").asInt();
+        EndReason endReason = code == CODE_REFUSED ? EndReason.SUPERSEDED : EndReason.KICKED;
+        evict(socket, code, request.path("reason").asText(""), endReason);
     }
 
     /** Registers all open sockets in a new session. */
@@ -118,7 +127,7 @@ final class Sockets {
         }
 
         for (Registration older : takeovers.supersededBy(socket)) {
-            evict(older, CODE_REFUSED, "");
+            evict(older, CODE_REFUSED, "", EndReason.SUPERSEDED);
             changes.take(older.serial);
         }
     }
@@ -135,7 +144,7 @@ final class Sockets {
             // A late takeover may have been the newest socket.
             boolean isInDoubt = reason.equals("conflict") && Takeovers.isTakeover(socket);
             int code = error.path("temporary").asBoolean() || isInDoubt ? CODE_TRY_AGAIN : CODE_REFUSED;
-            evict(socket, reason.equals("connection_limit") ? CODE_CONNECTION_LIMIT : code, reason);
+            evict(socket, reason.equals("connection_limit") ? CODE_CONNECTION_LIMIT : code, reason, null);
             return;
         }
 
@@ -319,7 +328,7 @@ final class Sockets {
 
         droppedWrites.increment();
         log.event("slow", "a socket of the user " + socket.user + " is closed, because its queue of writes is full");
-        reactor.execute(() -> evict(socket, CODE_SLOW, "slow_consumer"));
+        reactor.execute(() -> evict(socket, CODE_SLOW, "slow_consumer", EndReason.SLOW_CONSUMER));
         return false;
     }
 

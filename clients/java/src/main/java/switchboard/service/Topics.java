@@ -38,6 +38,7 @@ final class Topics {
     private final Set<String> confirmed = new HashSet<>();
     private final Map<String, Set<Runnable>> watchers = new HashMap<>();
     private long version;
+    private boolean hasWarnedOfPattern;
 
     Topics(Sockets sockets, Changes changes, Log log, int bytesMax) {
         this.sockets = sockets;
@@ -56,6 +57,12 @@ final class Topics {
         }
         if (!socket.isOpen) {
             return CompletableFuture.completedFuture(false);
+        }
+
+        if (!hasWarnedOfPattern && topic.contains("*")) {
+            hasWarnedOfPattern = true;
+            String effect = "its subscribers get only the pushes to exactly this name";
+            log.event("pattern", "the topic \"" + topic + "\" is no pattern: " + effect);
         }
 
         add(socket, topic).isJoined = true;
