@@ -123,11 +123,13 @@ async function sendAway() {
   }
 }
 
-process.once('SIGTERM', async () => {
+process.once('SIGTERM', stop).once('SIGINT', stop);
+
+async function stop() {
   stopping = true;
   await sendAway();
   await registry.close();
   process.exit();
-});
+}
 
 console.log(JSON.stringify({ url: `ws://${base}/ws` }));

@@ -125,7 +125,7 @@ class Server:
 
 
 async def main() -> None:
-    """Serves until SIGTERM."""
+    """Serves until SIGTERM or Ctrl-C."""
     listener = socket.create_server((HOST, PORT), backlog=1024)
     base = f"{HOST}:{listener.getsockname()[1]}"
     registry = Registry(APIS, key=KEY, gateway=NAME, deliver_url=f"http://{base}{DELIVER_PATH}", lease=LEASE_MS / 1000)
@@ -140,7 +140,8 @@ async def main() -> None:
 
     drained = asyncio.create_task(server.send_away_when_drained())
     stopped = asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
+    for number in signal.SIGTERM, signal.SIGINT:
+        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     await stopped.wait()
 
     server.stopping = True

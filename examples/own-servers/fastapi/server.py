@@ -19,6 +19,7 @@ registry = Registry(APIS, key=os.environ.get("SWITCHBOARD_KEY"))
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+    registry.start()
     yield
     # At SIGTERM, uvicorn has closed all sockets with 1012 by now.
     await registry.close()

@@ -36,6 +36,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	registry.Start()
+
 	server := &http.Server{Handler: sockets, ReadHeaderTimeout: time.Minute, IdleTimeout: time.Minute}
 	go func() {
 		if err := server.Serve(listener); err != http.ErrServerClosed {

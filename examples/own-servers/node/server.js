@@ -9,7 +9,7 @@ const { HOST = '127.0.0.1', PORT = '8000', WORKERS = '4', PING_MS = '20000', WRI
 if (cluster.isPrimary) {
   const workers = Array.from({ length: Number(WORKERS) }, () => cluster.fork());
   cluster.once('listening', (_, { port }) => console.log(`Listening on ws://${HOST}:${port}`));
-  process.on('SIGTERM', () => {
+  onStop(() => {
     for (const worker of workers) worker.process.kill();
   });
 } else {
@@ -18,8 +18,10 @@ if (cluster.isPrimary) {
     for (const socket of server.clients) socket.close(1012);
   };
   const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain: sendAway });
+  // A wrong key then shows before the first client.
+  registry.start();
 
-  process.on('SIGTERM', async () => {
+  onStop(async () => {
     server.close();
     sendAway();
     await registry.close();
@@ -35,6 +37,14 @@ if (cluster.isPrimary) {
     const { user = '', room = 'lobby' } = Object.fromEntries(new URLSearchParams(request.url?.split('?')[1]));
     serve(registry, socket, user, `room:${room}`).catch(() => socket.close(1008, 'invalid user or room'));
   });
+}
+
+/**
+ * Handles the signal of Docker and systemd, and that of Ctrl-C and pm2.
+ * @param {() => unknown} stop
+ */
+function onStop(stop) {
+  process.on('SIGTERM', stop).on('SIGINT', stop);
 }
 
 /**

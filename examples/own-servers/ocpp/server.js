@@ -98,12 +98,15 @@ function limitWrites(charger) {
   });
 }
 
+registry.start();
 const listener = await server.listen(Number(PORT), HOST);
 console.log(`Listening on ws://${HOST}:${/** @type {import('node:net').AddressInfo} */ (listener.address()).port}`);
 
-process.once('SIGTERM', async () => {
+process.once('SIGTERM', stop).once('SIGINT', stop);
+
+async function stop() {
   listener.close();
   sendAway();
   await registry.close();
   process.exit();
-});
+}
