@@ -19,7 +19,7 @@ use switchboard_push::{
     CallRequest, CallResult, OnResults, PushRequest, PushResult, PushTally, SearchResult, Sequence,
 };
 use switchboard_wire::delivery::Batch;
-use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
+use switchboard_wire::http::{Info, OfflineCauses, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
@@ -333,6 +333,8 @@ pub struct History {
     pub lines: Vec<Bytes>,
     /// Start of the history. It contains every change after this revision, and none up to it.
     pub oldest_revision: Revision,
+    /// Ban, logout and last end; `None` from a node of a release without them.
+    pub causes: Option<OfflineCauses>,
 }
 
 /// Reason why a feed can't be opened, or why a history or a forwarded read failed.

@@ -70,6 +70,7 @@ pub use middleware::access::TrustedProcess;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
 pub use router::{ApiRouter, router, routers};
 pub use routes::apps::fixed::fixed_app;
+pub use routes::users::offline_causes;
 pub use webhook_sender::is_over as webhook_is_over;
 
 use context::{Api, unexpected};

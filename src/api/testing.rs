@@ -805,6 +805,7 @@ impl Backend for TestBackend {
             Ok(History {
                 lines: lines.collect(),
                 oldest_revision: 3,
+                causes: None,
             })
         })
     }

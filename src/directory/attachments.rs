@@ -149,6 +149,12 @@ impl Directory {
         Ok(())
     }
 
+    /// Whether a session is live and belongs to a *server*: a process on a session stream.
+    pub fn is_server(&self, epoch: Epoch) -> bool {
+        let state = self.sessions.get(&epoch);
+        state.is_some_and(|state| state.session.attachment.is_some())
+    }
+
     /// Attachments of the live sessions, ordered by epoch.
     pub fn attachments(&self) -> impl Iterator<Item = (Epoch, &Arc<Attachment>)> {
         self.sessions

@@ -312,9 +312,9 @@ impl Command {
 pub struct Drain {
     /// Name of the gateway.
     pub gateway: Arc<str>,
-    /// Session of the process that drains itself because it is about to end; the drain ends with
-    /// this session. Without a session the drain belongs to the name of the gateway, until it is
-    /// lifted.
+    /// Session of a server, or of a process that drains itself because it is about to end; the
+    /// drain ends with this session. Without a session the drain belongs to the name of the
+    /// gateway, until it is lifted.
     pub session: Option<Epoch>,
     /// Rate, deadline and targets.
     pub plan: DrainPlan,

@@ -3,7 +3,7 @@
 //!
 //! A drain belongs to the name of a gateway: a gateway that restarts is still drained, until the
 //! drain is lifted. If a process drains itself because it is about to end, the drain ends with its
-//! session.
+//! session, and so does any drain of a server.
 
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ impl Directory {
 
     /// Whether a session is live and its gateway drained. The connections of such a session block
     /// no newcomer.
-    pub(super) fn is_drained(&self, epoch: Epoch) -> bool {
+    pub fn is_drained(&self, epoch: Epoch) -> bool {
         !self.drains.is_empty()
             && self
                 .sessions

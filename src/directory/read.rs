@@ -201,6 +201,12 @@ impl Directory {
         })
     }
 
+    /// Request to release a connection, until the connection is unregistered.
+    pub fn release_of(&self, id: ConnectionId) -> Option<&Release> {
+        let (_, release) = self.involved.get(&id)?.asked.as_ref()?;
+        Some(release)
+    }
+
     /// Whether a connection of a live session waits for a takeover.
     pub fn is_pending(&self, id: ConnectionId) -> bool {
         let contest = self

@@ -109,6 +109,12 @@ impl Directory {
         Ok(revocation)
     }
 
+    /// Revocation of a user's tokens, with the revision at which it was made.
+    pub fn revocation_of(&self, user: &str) -> Option<(Revision, Revocation)> {
+        let revoked = self.revocations.get(user)?;
+        Some((revoked.made, revoked.revocation))
+    }
+
     /// All revocations, ordered by user.
     pub fn revocations(&self) -> impl Iterator<Item = (&Arc<str>, Revocation)> {
         self.revocations

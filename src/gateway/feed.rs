@@ -181,6 +181,7 @@ async fn history_at(api: NodeApi, user: &str, revision: Revision) -> Result<Hist
     Ok(History {
         lines,
         oldest_revision: body.oldest_revision,
+        causes: serde_json::from_slice(&answer.body).ok(),
     })
 }
 

@@ -1,6 +1,5 @@
 //! Metrics of a directory node that are sampled every second rather than counted at the event.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -198,13 +197,7 @@ impl Gauges {
             self.set("switchboard_entries", stats.connections as f64);
             self.set("switchboard_users_online", stats.users as f64);
             self.set("switchboard_sessions", stats.sessions as f64);
-
-            let drained: BTreeSet<_> = directory.drains().map(|(gateway, _)| gateway).collect();
-            let undrained = directory
-                .sessions()
-                .filter(|live| !drained.contains(&live.session.gateway))
-                .count();
-            self.set("switchboard_sessions_undrained", undrained as f64);
+            self.show_sessions(&SessionCounts::of(&directory));
 
             self.set("switchboard_state_bytes", directory.state_bytes() as f64);
             let failing = directory
@@ -222,6 +215,19 @@ impl Gauges {
         self.set("switchboard_watch_retained_events", retained.events as f64);
         self.set("switchboard_watch_retained_bytes", retained.bytes as f64);
         self.set("switchboard_watch_oldest_revision", retained.floor as f64);
+    }
+
+    fn show_sessions(&self, counts: &SessionCounts) {
+        for (name, count) in [
+            ("switchboard_sessions_undrained", counts.undrained),
+            ("switchboard_servers", counts.servers),
+            ("switchboard_server_connections", counts.server_connections),
+            ("switchboard_gateways", counts.gateways),
+            ("switchboard_gateways_undrained", counts.undrained_gateways),
+            ("switchboard_carriers_undrained", counts.undrained_carriers),
+        ] {
+            self.set(name, count as f64);
+        }
     }
 
     /// Shows the disk and the counters of the log, and returns these counters.
@@ -256,6 +262,39 @@ impl Gauges {
             &self.process,
         );
         now
+    }
+}
+
+/// Numbers of live sessions, by kind.
+#[derive(Default)]
+struct SessionCounts {
+    undrained: u64,
+    servers: u64,
+    server_connections: u64,
+    gateways: u64,
+    undrained_gateways: u64,
+    undrained_carriers: u64,
+}
+
+impl SessionCounts {
+    fn of(directory: &Directory) -> Self {
+        let mut counts = Self::default();
+        for live in directory.sessions() {
+            let undrained = u64::from(!directory.is_drained(live.epoch));
+            counts.undrained += undrained;
+
+            if live.session.attachment.is_some() {
+                counts.servers += 1;
+                counts.server_connections += live.connections;
+            } else {
+                counts.gateways += 1;
+                counts.undrained_gateways += undrained;
+            }
+            if live.session.addresses.peer.is_some() {
+                counts.undrained_carriers += undrained;
+            }
+        }
+        counts
     }
 }
 

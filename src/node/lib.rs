@@ -3,6 +3,7 @@
 //! - `log/`: the directory behind Raft: proposals, applied state, views, state hash
 //! - `leases/`: renewals, expiry, exclusive claims, release requests, crash detection
 //! - `changes/`: retained changes, with an index by user
+//! - `ends/`: causes for the ends of servers and connections
 //! - `feed/`: changes as JSON lines, with a grace for offline users; histories of users
 //! - `webhooks/`: delivery of these lines to registered receivers
 //! - `requests/`: requests of gateways and other nodes; changes of the membership
@@ -30,6 +31,7 @@ mod assemble;
 mod backup_schedule;
 mod changes;
 mod destinations;
+mod ends;
 mod feed;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::changes::closed_connections::RetainedSessionEnd;
 #[cfg(test)]
 use crate::changes::hub::RetentionStats;
 use crate::changes::hub::{Retention, WatchHub};
@@ -71,7 +72,7 @@ impl LoneNode {
             revision,
             entry.at_ms,
             applied.events.clone(),
-            applied.ends.clone(),
+            RetainedSessionEnd::all(applied.ends.clone(), &[]),
         );
         applied
     }
@@ -84,7 +85,8 @@ impl LoneNode {
 
     /// Publishes the result of an entry that the caller has applied.
     pub fn publish(&self, revision: Revision, applied: Applied) {
-        self.hub.publish(revision, 1, applied.events, applied.ends);
+        let ends = RetainedSessionEnd::all(applied.ends, &[]);
+        self.hub.publish(revision, 1, applied.events, ends);
     }
 
     /// Moves the node past an entry without a command.
@@ -125,7 +127,8 @@ impl LoneNode {
     }
 
     pub async fn history(&self, user: &str) -> History {
-        history::of(&self.hub, user, self.directory.revision()).await
+        let (history, _) = history::of(&self.hub, user, self.directory.revision()).await;
+        history
     }
 
     pub fn last_seen(&self, user: &str) -> Option<u64> {

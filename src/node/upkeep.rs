@@ -1,5 +1,5 @@
-//! Upkeep of the state by the leader: removal of expired bans, token revocations, audit records and
-//! names of former gateways, and the first key.
+//! Upkeep of the state by the leader: removal of expired bans, token revocations, audit records,
+//! names of former gateways and drains of former servers, and the first key.
 //!
 //! The leader compares end times with its own wall clock and proposes an ordinary command for each
 //! one that has passed. The command names the exact ban, so a ban renewed meanwhile stays. Bans are
@@ -85,6 +85,7 @@ impl Upkeep {
             self.store_first_key(&mut report_due).await;
             self.end_expired().await;
             self.end_remains(&mut last_sweep).await;
+            self.undrain_former_servers().await;
             self.forget_gateways().await;
             if audit_due <= Instant::now() {
                 self.forget_audit().await;
@@ -196,6 +197,23 @@ impl Upkeep {
         }
     }
 
+    /// Lifts the drains that have outlasted their servers. A leader of release 0.4.0 gives the
+    /// drain of a server to its name.
+    async fn undrain_former_servers(&self) {
+        let commands = {
+            let directory = self.state.read();
+            let names = directory.drains().map(|(name, _)| name);
+            names
+                .filter(|name| self.state.ends.former_server(&directory, name).is_some())
+                .take(AT_ONCE_MAX)
+                .map(|name| Command::Undrain {
+                    gateway: Arc::clone(name),
+                })
+                .collect()
+        };
+        self.propose_removals(commands).await;
+    }
+
     /// Removes the oldest names of former gateways, as soon as all members can read the command.
     async fn forget_gateways(&self) {
         if !self.raft.cannot_read(FORMAT_7).is_empty() {
@@ -270,6 +288,7 @@ async fn propose_removal(proposals: &Proposals, command: Command) -> bool {
         Ok((
             _,
             Outcome::Ended(_)
+            | Outcome::Undrained(_)
             | Outcome::RevocationForgotten(_)
             | Outcome::AuditForgotten(_)
             | Outcome::GatewaysForgotten(_),

@@ -63,6 +63,9 @@ pub mod recovery;
 pub mod request;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
+pub mod server_ends;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
 pub mod store_backup;
 #[cfg(feature = "directory")]
 #[doc(hidden)]

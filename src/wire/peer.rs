@@ -174,6 +174,8 @@ pub enum Answer {
     Store(super::store_copy::StoreAnswer),
     /// To `Loading` and `LoadingMembers`: ids of nodes, in order. Since version 15.
     Loading(Vec<u64>),
+    /// To `ServerEnds`. Since version 15.
+    ServerEnds(super::server_ends::ServerEnds),
 }
 
 /// Users with their connections at one revision.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use postcard::{Error, Result, take_from_bytes, to_extend};
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
-    ApiKey, App, AttachmentCommand, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, MessageRule,
-    OpenSession, Reason, Revision, Revocation, Webhook,
+    ApiKey, App, AttachmentCommand, AttachmentId, AuditRecord, Ban, Batch, Disconnect, Drain,
+    Epoch, MessageRule, OpenSession, Reason, Revision, Revocation, Webhook,
 };
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
 use super::versions::{
-    APPS, KEPT_STORES, KEYS, LOADING_MEMBERS, REVOKES, SESSION_STREAMS, STORE_MOVES,
+    APPS, KEPT_STORES, KEYS, LOADING_MEMBERS, REVOKES, SERVER_ENDS, SESSION_STREAMS, STORE_MOVES,
     STORED_MESSAGES,
 };
 
@@ -23,9 +23,9 @@ const FIRST_VARIANTS: u8 = 17;
 /// Marker before the number of a variant that version 5 or a later one has added.
 pub const LATER_REQUEST: u8 = 127;
 
-/// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `StoreRestart`
-/// and `Loading`; only the leader answers the others. A new variant goes to the end, and into
-/// [`Self::since`].
+/// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `StoreRestart`,
+/// `Loading` and `ServerEnds`; only the leader answers the others. A new variant goes to the end,
+/// and into [`Self::since`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryRequest {
     /// Opens a session.
@@ -139,6 +139,13 @@ pub enum DirectoryRequest {
     Loading,
     /// Lists the members that load their state, as the leader knows them. Since version 15.
     LoadingMembers,
+    /// Lists the recent ends of servers' sessions that this node has applied. Since version 15.
+    ServerEnds {
+        /// Session whose end is listed at any age, if the node still knows it.
+        epoch: Option<Epoch>,
+    },
+    /// Like [`AttachmentCommand::Lose`], for a stream whose key or app has ended. Since version 15.
+    LoseUnauthorized(AttachmentId),
 }
 
 /// Requested change of a message rule or of the store.
@@ -165,7 +172,8 @@ impl DirectoryRequest {
             | Self::Rule(RuleRequest::MoveKeepingStore(_))
             | Self::Change(GroupChange::RemoveKeepingStore { .. }) => STORE_MOVES,
             Self::Rule(_) => STORED_MESSAGES,
-            Self::Attachment(_) => SESSION_STREAMS,
+            Self::Attachment(_) | Self::LoseUnauthorized(_) => SESSION_STREAMS,
+            Self::ServerEnds { .. } => SERVER_ENDS,
             Self::Loading | Self::LoadingMembers => LOADING_MEMBERS,
             _ => 0,
         }
@@ -176,6 +184,9 @@ impl DirectoryRequest {
     #[must_use]
     pub fn sent(self, version: u8) -> Self {
         match self {
+            Self::LoseUnauthorized(id) if version < SERVER_ENDS => {
+                Self::Attachment(AttachmentCommand::Lose(id))
+            }
             _ if version >= KEPT_STORES => self,
             Self::Rule(RuleRequest::MoveKeepingStore(node)) => {
                 Self::Rule(RuleRequest::MoveStore(node))

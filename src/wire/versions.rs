@@ -76,3 +76,6 @@ pub const EARLY_RESULTS: u8 = 15;
 
 /// First version in which a node names the members that load their state.
 pub const LOADING_MEMBERS: u8 = 15;
+
+/// First version in which a node knows why the sessions of servers have ended.
+pub const SERVER_ENDS: u8 = 15;

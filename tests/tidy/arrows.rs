@@ -383,12 +383,13 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-pub(crate) const NODE_ARROWS: [(&str, &[&str]); 27] = [
+pub(crate) const NODE_ARROWS: [(&str, &[&str]); 28] = [
     ("after_load", &[]),
     ("changes", &[]),
     ("metrics", &[]),
-    ("log", &["changes", "metrics"]),
-    ("feed", &["changes", "log", "metrics"]),
+    ("ends", &[]),
+    ("log", &["changes", "ends", "metrics"]),
+    ("feed", &["changes", "ends", "log", "metrics"]),
     ("leases", &["changes", "log"]),
     ("webhook_secrets", &["leases", "log"]),
     ("app_secrets", &["log"]),
@@ -404,6 +405,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 27] = [
         &[
             "app_secrets",
             "changes",
+            "ends",
             "gateway_versions",
             "leases",
             "log",

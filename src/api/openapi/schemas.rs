@@ -10,7 +10,12 @@ use crate::route::SchemaOf;
 
 /// Optional texts in answers, which the released structs can't get without breaking their users:
 /// schema, field and description.
-const LATER_FIELDS: [(&str, &str, &str); 4] = [
+const LATER_FIELDS: [(&str, &str, &str); 5] = [
+    (
+        "Event",
+        "cause",
+        "In the `gateway.down` of a server: `closed`, `crashed`, `cut_off` or `key_revoked`.",
+    ),
     (
         "OwnerBody",
         "url",

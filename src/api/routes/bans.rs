@@ -130,7 +130,7 @@ fn ban(body: BanBody) -> Result<Ban, Error> {
     })
 }
 
-fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
+pub(super) fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
     BannedBody {
         user: scope::bare(user).to_owned(),
         until: ban.until_ms.map(clock::rfc3339),

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use switchboard_directory::Role;
 use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
 use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
-use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
+use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, DrainReport, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -31,11 +31,12 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_cluster(Role::Control).audited("gateway.drain"),
         parameters: &[parameter::GATEWAY],
-        description: "The gateway accepts no clients, and moves its own to other gateways.",
+        description: "The gateway accepts no clients, and moves its clients and session streams \
+                      to other gateways. The drain of a server ends with its session.",
         body: Some(
             Content::of::<DrainBody>(r#"{"rate_per_s":500,"deadline_ms":60000}"#).optional(),
         ),
-        answers: &[Success::json::<DrainAnswer>(
+        answers: &[Success::json::<DrainReport>(
             200,
             "The drain has started, or has a new plan.",
         )],
@@ -81,23 +82,31 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let revision = ask(&api, &gateway, DirectoryRequest::Drain(drain)).await?;
 
     let view = api.backend.view();
-    let is_applied = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
+    let held_all = view.holds_all();
+    let is_applied = view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
     let live = sessions.iter().find(|live| live.session.gateway == gateway);
 
     // Only a complete view can count, and it may have become incomplete during the wait.
     let connections = match live {
-        Some(live) if is_applied && view.holds_all() => Some(live.connections),
+        Some(live) if is_applied && held_all && view.holds_all() => Some(live.connections),
         _ => None,
     };
 
-    let answer = DrainAnswer {
+    let carried = sessions
+        .iter()
+        .filter_map(|live| live.session.attachment.as_ref())
+        .filter(|attachment| attachment.carrier == gateway);
+    let streams = is_applied.then(|| carried.count() as u64);
+
+    let drain = DrainAnswer {
         gateway: gateway.to_string(),
         live: live.is_some(),
         connections,
         plan,
         revision,
     };
+    let answer = DrainReport { drain, streams };
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
@@ -168,7 +177,7 @@ async fn ask(api: &Api, gateway: &str, request: DirectoryRequest) -> Result<Revi
                 DrainRefused::Unknown => Error::new(
                     ErrorCode::NotFound,
                     format!(
-                        "there is no gateway {gateway}; see /v1/gateways for the existing ones"
+                        "there is no gateway {gateway}, and no server with this name; see /v1/gateways for the existing ones"
                     ),
                 ),
                 DrainRefused::Fenced | DrainRefused::Targets => {

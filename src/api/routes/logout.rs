@@ -7,7 +7,7 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
 use switchboard_directory::Role;
-use switchboard_directory::{Revocation, scope};
+use switchboard_directory::{Revision, Revocation, scope};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
 use switchboard_wire::peer::Answer;
@@ -56,15 +56,19 @@ async fn post(
     };
     match api.ask(revoke).await? {
         Answer::Changed(Ok(revision)) => {
-            let answer = LogoutAnswer {
-                user: scope::bare(&user).to_owned(),
-                issued_before: clock::rfc3339(revocation.issued_before_ms),
-                until: clock::rfc3339(revocation.until_ms),
-                revision,
-            };
+            let answer = body_of(&user, revision, revocation);
             Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
         }
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+pub(super) fn body_of(user: &str, made: Revision, revocation: Revocation) -> LogoutAnswer {
+    LogoutAnswer {
+        user: scope::bare(user).to_owned(),
+        issued_before: clock::rfc3339(revocation.issued_before_ms),
+        until: clock::rfc3339(revocation.until_ms),
+        revision: made,
     }
 }
 

@@ -9,12 +9,14 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
-use switchboard_directory::{Revision, scope};
+use switchboard_directory::{Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
-use switchboard_wire::http::{ErrorCode, HistoryBody, UserBody, UsersBody, UsersQuery};
+use switchboard_wire::http::{
+    ErrorCode, HistoryBody, HistoryReport, LastEnd, OfflineCauses, UserBody, UsersBody, UsersQuery,
+};
 
-use super::connections;
+use super::{bans, connections, logout};
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
@@ -64,9 +66,9 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::User),
         parameters: &[parameter::USER, parameter::OF_READS],
-        answers: &[Success::json::<HistoryBody>(
+        answers: &[Success::json::<HistoryReport>(
             200,
-            "Retained events of the user, the oldest first.",
+            "Retained events of the user, the oldest first, with ban, logout and last end.",
         )],
         failures: &[failure::TIMEOUT],
         ..Route::new("GET", "/v1/users/{user}/history", |request, api| {
@@ -159,11 +161,11 @@ async fn lookup(
 /// `GET /v1/users/{user}/history`
 async fn history(
     State(api): State<Api>,
-    tenant: Tenant,
+    caller: Caller,
     user: Segment,
     query: Query,
 ) -> Result<Response, Error> {
-    let user = tenant.user(user.text())?;
+    let user = caller.tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
 
     let read = fresh
@@ -179,6 +181,7 @@ async fn history(
     let History {
         lines,
         oldest_revision,
+        causes,
     } = history.map_err(late)??;
 
     let events = lines
@@ -196,7 +199,44 @@ async fn history(
         events,
         oldest_revision,
     };
-    Ok(read.headers.json(StatusCode::OK, &body))
+    Ok(match causes {
+        Some(causes) => read
+            .headers
+            .json(StatusCode::OK, &report(&caller, body, causes)),
+        None => read.headers.json(StatusCode::OK, &body),
+    })
+}
+
+fn report(caller: &Caller, history: HistoryBody, mut causes: OfflineCauses) -> HistoryReport {
+    // The notes of moderators are for keys that may list bans.
+    if let Some(ban) = &mut causes.ban
+        && caller.check_role(Role::Control).is_err()
+    {
+        ban.reason = None;
+    }
+
+    HistoryReport {
+        events: history.events,
+        oldest_revision: history.oldest_revision,
+        ban: causes.ban,
+        logout: causes.logout,
+        last_end: causes.last_end,
+    }
+}
+
+/// Joins the ban and the logout of a user with the end of the user's last connection.
+pub fn offline_causes(
+    directory: &Directory,
+    user: &str,
+    last_end: Option<LastEnd>,
+) -> OfflineCauses {
+    let banned = directory.banned(user);
+    let revoked = directory.revocation_of(user);
+    OfflineCauses {
+        ban: banned.map(|banned| bans::body_of(user, banned.made, banned.ban)),
+        logout: revoked.map(|(made, revocation)| logout::body_of(user, made, revocation)),
+        last_end,
+    }
 }
 
 /// Adds the time of the last connection to the bodies of offline users.

@@ -15,7 +15,7 @@ async fn a_gateway_is_drained_as_asked_and_undrained() {
     assert_eq!(
         got.json(),
         json!({"gateway": "gw-1", "live": true, "connections": 2, "rate_per_s": 7, "deadline_ms": 9000,
-               "redirect_to": ["gw-2"], "jitter_ms": 100, "revision": revision})
+               "redirect_to": ["gw-2"], "jitter_ms": 100, "streams": 0, "revision": revision})
     );
     let shown = async || {
         let body = api.get("/v1/gateways").await.json();

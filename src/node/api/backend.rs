@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
     Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest,
-    TopicsRequest,
+    TopicsRequest, offline_causes,
 };
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_peer as client;
@@ -235,7 +235,14 @@ impl Backend for NodeBackend {
         user: &'a str,
         revision: Revision,
     ) -> BoxFuture<'a, Result<History, FeedError>> {
-        Box::pin(async move { Ok(history::of(&self.feeds.hub, user, revision).await) })
+        Box::pin(async move {
+            let state = &self.requests.state;
+            let (mut history, end) = history::of(&self.feeds.hub, user, revision).await;
+
+            let last_end = end.map(|end| state.ends.explain(&end));
+            history.causes = Some(offline_causes(&state.read(), user, last_end));
+            Ok(history)
+        })
     }
 
     fn last_seen<'a>(

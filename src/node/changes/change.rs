@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, Weak};
 
-use switchboard_directory::{Event, Revision, SessionEnd};
+use switchboard_directory::{Event, Revision};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::peer::WatchFrame;
 
 use super::closed_connections::RetainedSessionEnd;
@@ -45,7 +46,7 @@ impl Change {
         revision: Revision,
         at_ms: u64,
         events: Vec<Event>,
-        ends: Vec<SessionEnd>,
+        ends: Vec<RetainedSessionEnd>,
     ) -> (Arc<Self>, Arc<Vec<Event>>) {
         let message = WatchMessage::from(WatchFrame::Events {
             revision,
@@ -58,7 +59,7 @@ impl Change {
         let change = Self {
             revision,
             at_ms,
-            ends: ends.into_iter().map(RetainedSessionEnd::new).collect(),
+            ends: ends.into(),
             frame,
             len: events.len(),
             events: Lock::new(Arc::downgrade(&events)),
@@ -108,6 +109,11 @@ impl Change {
     /// Details of an event that is the end of a session.
     pub(crate) fn end(&self, event: usize) -> Option<&RetainedSessionEnd> {
         self.ends.iter().find(|end| end.event == event)
+    }
+
+    /// Cause of an event that is the end of a server's session.
+    pub(crate) fn server_cause(&self, event: usize) -> Option<ServerEndCause> {
+        self.end(event)?.server_cause
     }
 
     /// Number of the first line after these first events. All ends of sessions among them must be

@@ -11,6 +11,8 @@ use switchboard_directory::{
     ConnectionId, Directory, Epoch, Event, Reason, Revision, Serial, SessionEnd,
 };
 use switchboard_runtime::threads;
+use switchboard_wire::http::ServerEndCause;
+use switchboard_wire::server_ends::ServerEnd;
 use tokio::sync::OnceCell;
 use tokio::task::JoinError;
 
@@ -28,6 +30,8 @@ const NAME_BYTES: usize = 16;
 pub(crate) struct RetainedSessionEnd {
     /// Position among the events of its revision.
     pub(crate) event: usize,
+    /// Cause, if the session was that of a server.
+    pub(crate) server_cause: Option<ServerEndCause>,
     epoch: Epoch,
     expected: u64,
     /// Present until the list exists.
@@ -61,8 +65,16 @@ struct ClosedConnection {
 }
 
 impl RetainedSessionEnd {
-    pub(crate) fn new(end: SessionEnd) -> Self {
+    /// Retained forms of the ends of an entry. `servers` describes those of servers.
+    pub(crate) fn all(ends: Vec<SessionEnd>, servers: &[ServerEnd]) -> Vec<Self> {
+        ends.into_iter()
+            .map(|end| Self::new(end, servers))
+            .collect()
+    }
+
+    fn new(end: SessionEnd, servers: &[ServerEnd]) -> Self {
         let SessionEnd { n, epoch, frozen } = end;
+        let server = servers.iter().find(|server| server.epoch == epoch);
 
         // Most sessions that end in an orderly way have nothing left: nothing to list, and no copy
         // to keep.
@@ -75,6 +87,7 @@ impl RetainedSessionEnd {
 
         Self {
             event: n,
+            server_cause: server.map(|server| server.cause),
             epoch,
             expected,
             frozen: Mutex::new(frozen),

@@ -1,9 +1,10 @@
 //! JSON objects of a change, as feeds and histories show them.
 
 use bytes::Bytes;
+use serde::Serialize;
 use switchboard_directory::scope::{Membership, bare};
 use switchboard_directory::{ConnectionId, Event, Revision};
-use switchboard_wire::http::EventLine;
+use switchboard_wire::http::{EventLine, ServerEndCause};
 
 /// Type of the line about the first connection of a user.
 pub(crate) const ONLINE: &str = "user.online";
@@ -11,8 +12,16 @@ pub(crate) const ONLINE: &str = "user.online";
 /// Type of the line about the end of a user's last connection.
 pub(crate) const OFFLINE: &str = "user.offline";
 
+/// Line about the end of a server. The released struct has no place for the cause.
+#[derive(Serialize)]
+pub(crate) struct ServerDownLine<'a> {
+    #[serde(flatten)]
+    pub(crate) line: EventLine<'a>,
+    pub(crate) cause: ServerEndCause,
+}
+
 /// Encodes a line.
-pub(crate) fn encode(line: &EventLine<'_>) -> Bytes {
+pub(crate) fn encode(line: &impl Serialize) -> Bytes {
     serde_json::to_vec(line)
         .expect("a line has a JSON form")
         .into()

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use switchboard_directory::{Directory, Event, Revision, SessionEnd, scope};
+use switchboard_directory::{Directory, Event, Revision, scope};
 use switchboard_runtime::threads;
 use tokio::sync::{Notify, watch};
 
@@ -128,7 +128,7 @@ impl WatchHub {
         revision: Revision,
         at_ms: u64,
         events: Vec<Event>,
-        ends: Vec<SessionEnd>,
+        ends: Vec<RetainedSessionEnd>,
     ) {
         if self.retention.events == 0 {
             self.held().floor = revision;

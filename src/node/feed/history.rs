@@ -13,6 +13,7 @@ use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::event_json;
 use crate::changes::hub::WatchHub;
 use crate::changes::user_index::EventPlace;
+use crate::ends::last_end::{ConnectionEnd, EndExtent};
 
 /// Maximum changes in one history. A longer history has only the newest, and says where it begins.
 pub(crate) const CHANGES_MAX: usize = 10_000;
@@ -21,13 +22,25 @@ pub(crate) const CHANGES_MAX: usize = 10_000;
 /// microseconds.
 const SLICE: usize = 128;
 
-/// Returns the history of a user, at least up to `revision`, which this node has applied.
-pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> History {
+/// Parts of a history, each with its revision.
+#[derive(Default)]
+struct HistoryParts {
+    lines: Vec<(Revision, Bytes)>,
+    last_end: Option<(Revision, ConnectionEnd)>,
+}
+
+/// Returns the history of a user, at least up to `revision`, which this node has applied, and the
+/// last end of a connection in it.
+pub(crate) async fn of(
+    hub: &WatchHub,
+    user: &str,
+    revision: Revision,
+) -> (History, Option<ConnectionEnd>) {
     hub.settled(revision).await;
     let mut places = hub.places(user).await;
     let cut = keep_newest(&mut places);
 
-    let mut found = Vec::new();
+    let mut found = HistoryParts::default();
     let mut change: Option<(Arc<Change>, Arc<Vec<Event>>)> = None;
     for (index, place) in places.iter().enumerate() {
         if change
@@ -53,11 +66,15 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
     // no gaps.
     let oldest_revision = cut.max(hub.floor());
     let start = oldest_revision.max(hub.start_of(scope::app_of(user)));
-    found.retain(|(revision, _)| *revision > start);
-    History {
-        lines: found.into_iter().map(|(_, line)| line).collect(),
+    found.lines.retain(|(revision, _)| *revision > start);
+    let last_end = found.last_end.filter(|(revision, _)| *revision > start);
+
+    let history = History {
+        lines: found.lines.into_iter().map(|(_, line)| line).collect(),
         oldest_revision,
-    }
+        causes: None,
+    };
+    (history, last_end.map(|(_, end)| end))
 }
 
 /// Keeps the newest places, in whole revisions. Returns the newest revision that is left out, or 0.
@@ -80,7 +97,7 @@ fn append_lines(
     events: &[Event],
     user: &str,
     place: &EventPlace,
-    found: &mut Vec<(Revision, Bytes)>,
+    found: &mut HistoryParts,
 ) {
     let at = clock::rfc3339(change.at_ms);
     let event = place.event as usize;
@@ -105,9 +122,38 @@ fn append_lines(
         return;
     }
 
+    if let Some(end) = connection_end(change, event, place) {
+        found.last_end = Some((change.revision, end));
+    }
+
     let lines = event_json::lines(event, change.revision, &at);
     for (n, line) in (first..).zip(lines) {
         let json = event_json::encode(&EventLine { n: Some(n), ..line });
-        found.push((change.revision, json));
+        found.lines.push((change.revision, json));
     }
+}
+
+fn connection_end(change: &Change, event: &Event, place: &EventPlace) -> Option<ConnectionEnd> {
+    let Event::Closed {
+        id,
+        gateway,
+        reason,
+        ..
+    } = event
+    else {
+        return None;
+    };
+
+    let extent = match change.server_cause(place.event as usize) {
+        Some(cause) => EndExtent::Server(cause),
+        None if place.row.is_some() => EndExtent::Gateway,
+        None => EndExtent::Connection,
+    };
+    Some(ConnectionEnd {
+        id: *id,
+        gateway: Arc::clone(gateway),
+        at_ms: change.at_ms,
+        reason: *reason,
+        extent,
+    })
 }

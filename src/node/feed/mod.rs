@@ -21,13 +21,13 @@ use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Event, FeedPlace, Revision, scope};
 use switchboard_runtime::clock;
-use switchboard_wire::http::EventLine;
+use switchboard_wire::http::{EventLine, ServerEndCause};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::changes::change::Change;
 use crate::changes::closed_connections::ClosedConnections;
-use crate::changes::event_json;
+use crate::changes::event_json::{self, ServerDownLine};
 use crate::changes::hub::{Position, WatchHub};
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
@@ -202,7 +202,7 @@ impl FeedReader {
             }
 
             if let Some(mark) = self.due_mark() {
-                self.push(event_json::progress(mark), (mark, None), None, None);
+                self.push_progress(mark);
                 continue;
             }
 
@@ -342,15 +342,27 @@ impl FeedReader {
         }
 
         let mark = (self.cursor, None);
-        self.push(line, mark, Some(place), Some(Arc::clone(&absence.user)));
+        self.push(
+            line,
+            None,
+            mark,
+            Some(place),
+            Some(Arc::clone(&absence.user)),
+        );
         // A progress line follows, for readers that resume after the revision of the latest line.
-        self.push(event_json::progress(self.cursor), mark, None, None);
+        self.push_progress(self.cursor);
+    }
+
+    fn push_progress(&mut self, revision: Revision) {
+        let line = event_json::progress(revision);
+        self.push(line, None, (revision, None), None, None);
     }
 
     /// Queues a line, with the mark to resume after, the place of its change and the user.
     fn push(
         &mut self,
         line: EventLine<'_>,
+        server_cause: Option<ServerEndCause>,
         mark: Mark,
         place: Option<FeedPlace>,
         user: Option<Arc<str>>,
@@ -359,10 +371,14 @@ impl FeedReader {
         let text =
             || marks::text_with_absences(mark, first_waiting.map(FeedPlace::mark)).into_boxed_str();
         let resume = self.includes_marks.then(text);
-        let json = event_json::encode(&EventLine {
+        let line = EventLine {
             mark: resume.as_deref(),
             ..line
-        });
+        };
+        let json = match server_cause {
+            Some(cause) => event_json::encode(&ServerDownLine { line, cause }),
+            None => event_json::encode(&line),
+        };
 
         self.ready.push_back(FeedEntry {
             item: FeedItem { mark, resume, json },
@@ -419,6 +435,10 @@ impl FeedReader {
             return;
         }
 
+        let server_cause = match event {
+            Event::SessionEnded { .. } => expansion.change.server_cause(expansion.event),
+            _ => None,
+        };
         let of_event = event_json::lines(event, revision, at);
         debug_assert_eq!(
             of_event.len() as u32,
@@ -433,6 +453,7 @@ impl FeedReader {
             if !is_held_back && place >= self.begins() && wanted(&self.request, &line) {
                 self.push(
                     EventLine { n: Some(n), ..line },
+                    server_cause,
                     (revision, Some(n)),
                     Some(place),
                     event.user().cloned(),

@@ -12,7 +12,7 @@ use switchboard_directory::{
     Retention, Revocation, Role, RuleChange, RuleCommand, Secret, StoreChoice, StreamKind,
     UrlOwner, WebhookReport,
 };
-use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
+use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
 use switchboard_wire::later::{
     APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest,
     REVOCATIONS_FRAME, Revocations,
@@ -22,6 +22,7 @@ use switchboard_wire::peer::{
     Missed, Payload, Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions, WatchFrame,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
+use switchboard_wire::server_ends::{OmittedEnds, ServerEnd, ServerEnds};
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
 use switchboard_wire::watch::{RULES_FRAME, RuleChanges};
 
@@ -523,6 +524,39 @@ fn a_move_of_the_store_keeps_its_form_and_the_generation() {
 fn the_loading_members_of_version_15_keep_their_form() {
     let requests = [DirectoryRequest::Loading, DirectoryRequest::LoadingMembers];
     check("loading-15.hex", &[(requests, Answer::Loading(vec![2, 3]))]);
+}
+
+#[test]
+fn the_ends_of_servers_of_version_15_keep_their_form() {
+    let id = AttachmentId {
+        epoch: 5,
+        number: 2,
+    };
+    let loss = DirectoryRequest::LoseUnauthorized(id);
+    let released = DirectoryRequest::Attachment(AttachmentCommand::Lose(id));
+    assert_eq!(loss.clone().sent(14), released);
+
+    let end = ServerEnd {
+        epoch: 5,
+        name: "a".into(),
+        app: Some("b".into()),
+        carrier: "c".into(),
+        cause: ServerEndCause::Crashed,
+        connections: 7,
+        age_ms: 8,
+    };
+    let omitted = ServerEndCause::ALL.map(|cause| OmittedEnds {
+        app: None,
+        cause,
+        count: 9,
+    });
+    let answer = Answer::ServerEnds(ServerEnds {
+        window_ms: 10,
+        ends: vec![end],
+        omitted: omitted.into(),
+    });
+    let requests = [DirectoryRequest::ServerEnds { epoch: Some(5) }, loss];
+    check("server-ends-15.hex", &[(requests, answer)]);
 }
 
 #[test]

@@ -86,19 +86,21 @@ impl Expiry {
                     .raft
                     .propose_as(&leadership, encode_entry(&entry).into());
                 match proposal.await {
+                    // A crash loop of servers would fill the log.
+                    Ok(_) if gateway.is_none() => {}
                     Ok(_) => {
                         tracing::info!(
-                            %gateway,
+                            gateway = gateway.as_deref(),
                             epoch,
                             "the claims of a gateway are free, one lease after its session ended"
                         );
                     }
                     Err(error) => {
                         tracing::info!(
-                            %gateway,
+                            gateway = gateway.as_deref(),
                             epoch,
                             %error,
-                            "claims of a gateway could not be freed; it is tried again"
+                            "claims of a session could not be freed; it is tried again"
                         );
                     }
                 }
@@ -119,15 +121,15 @@ impl Expiry {
             .collect()
     }
 
-    /// Gateway of an ended session, for log lines.
-    fn gateway_of_ended(&self, epoch: Epoch) -> Arc<str> {
+    /// Gateway of an ended session, for log lines; `None` for a server.
+    fn gateway_of_ended(&self, epoch: Epoch) -> Option<Arc<str>> {
         let directory = self.state.read();
         let ended = directory
             .ended_sessions()
             .find(|ended| ended.epoch == epoch);
         ended
+            .filter(|ended| ended.session.attachment.is_none())
             .map(|ended| Arc::clone(&ended.session.gateway))
-            .unwrap_or_default()
     }
 }
 

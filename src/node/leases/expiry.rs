@@ -191,6 +191,7 @@ impl Expiry {
             .session(epoch)
             .map(|alive| Arc::clone(&alive.session.gateway))
             .unwrap_or_default();
+        let is_server = self.state.read().is_server(epoch);
 
         let command = Command::EndSession {
             epoch,
@@ -210,7 +211,12 @@ impl Expiry {
 
         match result {
             Ok(proposed) if decode_reply(&proposed.reply) == [Outcome::Ended(true)] => {
-                self.report_ended(&gateway, epoch, reason, proposed.index, late);
+                // The end of a server is logged with its cause when the entry is applied.
+                if is_server {
+                    self.count_expiry(late);
+                } else {
+                    self.report_ended(&gateway, epoch, reason, proposed.index, late);
+                }
             }
             // Something else has ended the session first.
             Ok(_) => {}
@@ -219,7 +225,7 @@ impl Expiry {
                     %gateway,
                     epoch,
                     %error,
-                    "the end of a gateway's session could not be decided; it is tried again"
+                    "the end of a session could not be decided; it is tried again"
                 );
                 if error.applied() == ProposalEffect::Unknown {
                     self.wait_until_decided(leadership).await;
@@ -252,10 +258,7 @@ impl Expiry {
             return;
         }
 
-        metrics::counter!("switchboard_session_expirations_total", "process" => process())
-            .increment(1);
-        metrics::histogram!("switchboard_lease_expiry_lag_seconds", "process" => process())
-            .record(late);
+        self.count_expiry(late);
         tracing::warn!(
             gateway,
             epoch,
@@ -263,6 +266,14 @@ impl Expiry {
             ?late,
             "a gateway's lease ran out; its session is over"
         );
+    }
+
+    fn count_expiry(&self, late: Duration) {
+        let process = || Arc::clone(&self.process);
+        metrics::counter!("switchboard_session_expirations_total", "process" => process())
+            .increment(1);
+        metrics::histogram!("switchboard_lease_expiry_lag_seconds", "process" => process())
+            .record(late);
     }
 
     /// Waits until everything that this node has proposed in this term is decided. Until then, the

@@ -102,6 +102,19 @@ impl Proposals {
     pub(crate) async fn propose(&self, command: Command) -> ProposalResult {
         self.submit(command)?.decided().await
     }
+
+    /// Proposes essential commands as an entry of their own, past the queue. Returns the result of
+    /// the first one.
+    pub(crate) async fn propose_alone(&self, commands: Vec<Command>) -> ProposalResult {
+        let entry = Entry {
+            at_ms: clock::wall_ms(),
+            commands,
+        };
+        let proposal = self.raft.propose_essential(encode_entry(&entry).into());
+
+        let ProposalReply { index, reply } = proposal.await.map_err(failure_of)?;
+        Ok((index, decode_reply(&reply).swap_remove(0)))
+    }
 }
 
 type EntryInFlight =

@@ -10,19 +10,23 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
-    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORMAT_3, FORMAT_8, FORMAT_11,
-    MessageRules, Outcome, Revision, add_changes,
+    AppCommand, AppOutboxes, Applied, Command, Directory, Entry, Event, FORMAT_3, FORMAT_8,
+    FORMAT_11, MessageRules, Outcome, Revision, add_changes,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::threads;
+use switchboard_wire::server_ends::ServerEnd;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::apply_rate::ApplyRate;
 use super::url_cipher::UrlCipher;
+use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::hub::WatchHub;
+use crate::ends::Ends;
+use crate::ends::servers::EndCandidates;
 use crate::metrics::OpMetrics;
 
 /// Formats of log entries and states. An entry begins with the number of its format. The newest
@@ -51,6 +55,7 @@ pub(crate) struct ReplicatedDirectory {
     hub: Arc<WatchHub>,
     metrics: OpMetrics,
     departed: FormerConnections,
+    pub(crate) ends: Ends,
     pub(crate) reachability: Reachability,
     pub(crate) waiters: Waiters,
     apply_rate: ApplyRate,
@@ -111,6 +116,7 @@ impl ReplicatedDirectory {
             hub,
             metrics: OpMetrics::new(process),
             departed: FormerConnections::default(),
+            ends: Ends::new(process),
             reachability: Reachability::default(),
             waiters: Waiters::default(),
             apply_rate: ApplyRate::default(),
@@ -132,6 +138,33 @@ impl ReplicatedDirectory {
         if !Arc::ptr_eq(&self.rules.load(), directory.message_rules()) {
             self.rules.store(Arc::clone(directory.message_rules()));
         }
+    }
+
+    /// Applies an entry under the lock of the state. Also returns the servers that it has ended.
+    fn change_state(
+        &self,
+        index: Revision,
+        entry: &Entry,
+        is_proposer: bool,
+    ) -> (Applied, Vec<ServerEnd>) {
+        let mut directory = self.write();
+        let candidates = EndCandidates::before(&directory, entry);
+        let applied = directory.apply(index, entry);
+        let server_ends = candidates.ended(&applied.events);
+
+        // These follow under the lock, so that no reader finds them behind the state.
+        if entry.commands.iter().any(can_end_access) {
+            self.access_changed.send_replace(());
+        }
+        self.publish_rules(&directory);
+        self.ends.note_servers(entry, &server_ends);
+        self.ends
+            .note_disconnects(&directory, entry, &applied, is_proposer);
+        self.departed.note(index, &applied.events);
+        self.reachability.note(&applied.events);
+        self.waiters.note(&applied.events);
+        self.awaited.reached(&directory);
+        (applied, server_ends)
     }
 
     /// Cipher for the URLs in the state.
@@ -328,21 +361,7 @@ impl StateMachine for ReplicatedDirectory {
             )
         })?;
 
-        let mut applied = {
-            let mut directory = self.write();
-            let applied = directory.apply(index, &entry);
-
-            // These follow under the lock, so that no reader finds them behind the state.
-            if entry.commands.iter().any(can_end_access) {
-                self.access_changed.send_replace(());
-            }
-            self.publish_rules(&directory);
-            self.departed.note(index, &applied.events);
-            self.reachability.note(&applied.events);
-            self.waiters.note(&applied.events);
-            self.awaited.reached(&directory);
-            applied
-        };
+        let (mut applied, server_ends) = self.change_state(index, &entry, reply.is_some());
         #[cfg(feature = "simulation")]
         if let Some(world) = switchboard_runtime::simulation::world() {
             world.applied(index, &entry);
@@ -351,6 +370,7 @@ impl StateMachine for ReplicatedDirectory {
         // Only the proposing node needs a reply, so the cluster counts each operation once.
         if let Some(reply) = reply {
             self.metrics.count(&entry, &applied.outcomes);
+            self.ends.report_servers(&server_ends);
             *reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
         }
 
@@ -372,6 +392,7 @@ impl StateMachine for ReplicatedDirectory {
                 && app.version == 0
             {
                 self.hub.start_app(&app.id, index);
+                self.ends.forget_app(&app.id);
             }
         }
 
@@ -381,8 +402,8 @@ impl StateMachine for ReplicatedDirectory {
                 *session = self.urls.plain_session(session);
             }
         }
-        self.hub
-            .publish(index, entry.at_ms, applied.events, applied.ends);
+        let ends = RetainedSessionEnd::all(applied.ends, &server_ends);
+        self.hub.publish(index, entry.at_ms, applied.events, ends);
 
         let is_batch = |command: &Command| matches!(command, Command::Batch(_));
         if !entry.commands.iter().all(is_batch) {

@@ -1,9 +1,13 @@
 //! Requests of carriers about the attachments of their session streams.
 
-use switchboard_directory::{AttachRefused, AttachmentCommand, Command, FORMAT_11, Outcome};
+use switchboard_directory::{
+    AttachRefused, AttachmentCommand, AttachmentId, Command, FORMAT_11, Outcome,
+};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 
 use super::Requests;
+use crate::ends::servers::unauthorized_loss;
+use crate::log::proposals::ProposalResult;
 
 impl Requests {
     pub(super) async fn change_attachment(
@@ -15,19 +19,32 @@ impl Requests {
         }
 
         let command = Command::Attachment(command);
-        match self.gateway_versions.propose(command).await? {
-            (revision, Outcome::Attachment(Ok(()))) => Ok(Answer::Changed(Ok(revision))),
-            (_, Outcome::Attachment(Err(AttachRefused::Gone))) => Ok(Answer::Gone),
-            (_, Outcome::Attachment(Err(why @ AttachRefused::Fenced))) => {
-                Ok(Answer::Changed(Err(ChangeRefused {
-                    kind: ChangeRefusal::Conflict,
-                    why: why.to_string(),
-                })))
-            }
-            (_, Outcome::Attachment(Err(why))) => Err(Failure::Refused {
-                why: why.to_string(),
-            }),
-            (_, other) => unreachable!("an attachment has an outcome of its own, not {other:?}"),
+        answer(self.gateway_versions.propose(command).await)
+    }
+
+    /// Ends the session of a stream whose key or app has ended.
+    pub(super) async fn lose_unauthorized(&self, id: AttachmentId) -> Result<Answer, Failure> {
+        // Only an attached session proves that all members and gateways know attachments.
+        if !self.state.read().is_server(id.epoch) {
+            return self.change_attachment(AttachmentCommand::Lose(id)).await;
         }
+        answer(self.proposals.propose_alone(unauthorized_loss(id)).await)
+    }
+}
+
+fn answer(result: ProposalResult) -> Result<Answer, Failure> {
+    match result? {
+        (revision, Outcome::Attachment(Ok(()))) => Ok(Answer::Changed(Ok(revision))),
+        (_, Outcome::Attachment(Err(AttachRefused::Gone))) => Ok(Answer::Gone),
+        (_, Outcome::Attachment(Err(why @ AttachRefused::Fenced))) => {
+            Ok(Answer::Changed(Err(ChangeRefused {
+                kind: ChangeRefusal::Conflict,
+                why: why.to_string(),
+            })))
+        }
+        (_, Outcome::Attachment(Err(why))) => Err(Failure::Refused {
+            why: why.to_string(),
+        }),
+        (_, other) => unreachable!("an attachment has an outcome of its own, not {other:?}"),
     }
 }

@@ -1,10 +1,12 @@
 //! Requests to a directory node, from gateways, from other nodes, and from its own HTTP API.
 
 mod attachments;
+mod drains;
 pub(super) mod find;
 pub(super) mod loading;
 pub(super) mod members;
 mod new_names;
+mod reasons;
 mod refusal_quota;
 mod rules;
 mod store;
@@ -116,10 +118,11 @@ impl Requests {
                     ),
                 })
             }
-            DirectoryRequest::Batch(batch) => {
+            DirectoryRequest::Batch(mut batch) => {
                 self.upgrade_format_for_takeovers(&batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
                 if names.is_some() {
+                    reasons::complete_batch(&self.state.read(), &mut batch);
                     self.leases.note_batch(batch.epoch);
                 }
 
@@ -261,7 +264,7 @@ impl Requests {
                 self.request_releases(Command::Ban { user, ban }).await
             }
             DirectoryRequest::Unban { user } => self.unban(user).await,
-            DirectoryRequest::Drain(drain) => self.change_drain(Command::Drain(drain)).await,
+            DirectoryRequest::Drain(drain) => self.drain(drain).await,
             DirectoryRequest::Undrain { gateway } => {
                 self.change_drain(Command::Undrain { gateway }).await
             }
@@ -294,6 +297,10 @@ impl Requests {
                 self.mover.store.planned_stop(),
             ))),
             DirectoryRequest::Attachment(command) => self.change_attachment(command).await,
+            DirectoryRequest::LoseUnauthorized(id) => self.lose_unauthorized(id).await,
+            DirectoryRequest::ServerEnds { epoch } => {
+                Ok(Answer::ServerEnds(self.state.ends.of_servers(epoch)))
+            }
             DirectoryRequest::Batch(_) => unreachable!("a batch is begun as one"),
             other => self.in_newer_format(other).await,
         }
@@ -463,18 +470,6 @@ impl Requests {
         match self.proposals.propose(command).await? {
             (revision, Outcome::Unbanned(existed)) => Ok(Answer::Unbanned { existed, revision }),
             (_, other) => unreachable!("lifting a ban has an outcome of its own, not {other:?}"),
-        }
-    }
-
-    /// Marks a gateway as draining, or removes the mark.
-    async fn change_drain(&self, command: Command) -> Result<Answer, Failure> {
-        match self.proposals.propose(command).await? {
-            (revision, Outcome::Drained(marked)) => Ok(Answer::Drained {
-                revision,
-                changed: marked.map(|since| since == revision),
-            }),
-            (revision, Outcome::Undrained(changed)) => Ok(Answer::Drained { revision, changed }),
-            (_, other) => unreachable!("draining has an outcome of its own, not {other:?}"),
         }
     }
 
@@ -669,6 +664,7 @@ impl Requests {
     }
 
     async fn end(&self, epoch: Epoch, reason: Reason, fenced: bool) -> Result<Answer, Failure> {
+        let reason = reasons::in_session(&self.state.read(), epoch, reason);
         let command = Command::EndSession {
             epoch,
             reason,

@@ -36,6 +36,64 @@ pub struct HistoryBody {
     pub oldest_revision: u64,
 }
 
+/// Answer to `GET /v1/users/{user}/history`, with the reasons for which the user may be offline.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "HistoryBody")
+)]
+pub struct HistoryReport {
+    /// Events of the user in the format of a watch, the oldest first.
+    #[cfg_attr(
+        all(feature = "schema", feature = "directory"),
+        schemars(with = "Vec<super::EventLine<'static>>")
+    )]
+    pub events: Vec<Box<RawValue>>,
+    /// The list has all events after this revision, and none up to it.
+    pub oldest_revision: u64,
+    /// Current ban of the user. Its reason is null unless the key has the role `control`.
+    pub ban: Option<super::BannedBody>,
+    /// Current revocation of the user's tokens.
+    pub logout: Option<super::LogoutAnswer>,
+    /// Latest end of a connection of the user, if it is still retained.
+    pub last_end: Option<LastEnd>,
+}
+
+/// Fields of a [`HistoryReport`] beside its events. All are required, so the answer of a release
+/// that does not know them is not taken for one without a ban.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[doc(hidden)]
+pub struct OfflineCauses {
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub ban: Option<super::BannedBody>,
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub logout: Option<super::LogoutAnswer>,
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub last_end: Option<LastEnd>,
+}
+
+/// End of a connection, with its cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LastEnd {
+    /// Id of the connection.
+    pub connection: String,
+    /// Name of its gateway or server.
+    pub gateway: String,
+    /// Epoch of that session.
+    pub epoch: u64,
+    /// Time of the end, RFC 3339.
+    pub at: String,
+    /// Reason, as in the event.
+    pub reason: String,
+    /// `left`, `kicked`, `banned`, `logged_out`, `replaced`, `drained`, `no_pong` or
+    /// `slow_consumer`. With the whole session: `closed`, `crashed`, `cut_off` or `key_revoked`.
+    pub cause: String,
+    /// Explanation and next step for an operator.
+    pub advice: String,
+}
+
 /// A connection.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -47,14 +47,15 @@ pub use cluster::{
 pub use control::{
     BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer,
 };
-pub use drain::{DrainAnswer, DrainBody};
+pub use drain::{DrainAnswer, DrainBody, DrainReport};
 pub use error::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
 #[cfg(feature = "directory")]
 pub use events::EventLine;
 pub use keys::{KeyBody, KeyCreated, KeyDetails, KeyList};
 pub use logout::{LogoutAnswer, LogoutBody};
 pub use lookup::{
-    ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, UsersBody, UsersQuery,
+    ConnectionBody, ConnectionList, HistoryBody, HistoryReport, LastEnd, OfflineCauses, Stats,
+    UserBody, UsersBody, UsersQuery,
 };
 pub use message_backup::MessagesRestored;
 pub use message_rules::{

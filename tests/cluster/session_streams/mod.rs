@@ -4,6 +4,7 @@ mod attachments;
 mod closed_streams;
 mod deliver_url;
 mod deliveries;
+mod ends;
 mod libraries;
 mod new_cluster;
 mod order;
