@@ -1,6 +1,6 @@
 //! Gateways at which the latest push of this process failed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -47,6 +47,16 @@ struct Failure {
 impl Failures {
     pub(super) fn has_any(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Forgets the names without a session if the table is full. Each crashed server leaves one.
+    pub(super) fn make_room(&self, live: impl FnOnce() -> BTreeSet<Arc<str>>) {
+        if self.by_gateway.lock().len() < GATEWAYS_MAX {
+            return;
+        }
+
+        let live = live();
+        self.by_gateway.lock().retain(|name, _| live.contains(name));
     }
 
     /// Records the faults of one push.
@@ -164,6 +174,19 @@ mod tests {
         assert_eq!(listed, [("stays", 2, 500)]);
         assert!(failures.has_any(1500) && !failures.has_any(1000 + RETENTION_MS));
         assert_eq!(failures.list(&epochs, "node 1", 1000 + RETENTION_MS), []);
+    }
+
+    #[test]
+    fn the_names_of_a_crash_loop_hide_no_live_gateway() {
+        let failures = Failures::default();
+        for number in 0..GATEWAYS_MAX {
+            fail(&failures, &format!("web-{number}"), 0);
+        }
+
+        failures.make_room(|| ["web-7".into(), "gw-1".into()].into());
+        fail(&failures, "gw-1", 0);
+        let epochs = BTreeMap::from([("web-7", 1), ("gw-1", 1)]);
+        assert_eq!(failures.list(&epochs, "node 1", 0).len(), 2);
     }
 
     #[test]
