@@ -18,7 +18,9 @@ use std::time::Duration;
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio_util::sync::CancellationToken;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use crate::metric_table::{self, Kind, Metric};
 use crate::{app_metrics, gauge_sets, process_metrics};
@@ -58,6 +60,9 @@ static METRICS: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// Whether every listener shows the metrics of all roles.
 static SHOWS_ALL_ROLES: AtomicBool = AtomicBool::new(false);
+
+/// Whether the log has only warnings and errors at present.
+static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -117,7 +122,7 @@ pub fn init_logs(format: LogFormat) {
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(DEFAULT_FILTER)))
         .with_ansi(io::stderr().is_terminal())
-        .with_writer(io::stderr)
+        .with_writer(io::stderr.with_filter(is_written))
         // Reporting a failed write would panic after the terminal was closed.
         .log_internal_errors(false);
 
@@ -126,6 +131,15 @@ pub fn init_logs(format: LogFormat) {
         LogFormat::Text => logs.try_init(),
         LogFormat::Json => logs.json().flatten_event(true).try_init(),
     };
+}
+
+/// Limits the log to warnings and errors, or ends that limit.
+pub fn set_quiet(is_quiet: bool) {
+    IS_QUIET.store(is_quiet, Ordering::Relaxed);
+}
+
+fn is_written(line: &Metadata<'_>) -> bool {
+    *line.level() <= Level::WARN || !IS_QUIET.load(Ordering::Relaxed)
 }
 
 /// Starts recording metrics, once per process. Later calls change nothing.

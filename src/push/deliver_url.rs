@@ -283,6 +283,7 @@ pub(crate) async fn post(
                 ClientError::Url { .. } | ClientError::Forbidden { .. } => Err(Failure::Unusable),
                 ClientError::Connect { .. } if deadline.has_passed() => Err(Failure::Unaccepted),
                 ClientError::Connect { .. } => Err(Failure::Unreachable),
+                ClientError::WrongPort { .. } => Err(Failure::Unusable),
                 ClientError::Broken { .. } => Err(Failure::Broken),
                 ClientError::Timeout { .. } => Err(Failure::Silent),
             }

@@ -58,7 +58,7 @@ pub(crate) async fn check(
         if let Err(refused) = check_process(api, &parts) {
             return refused.into_response();
         }
-        return unrouted::no_path(table, &parts.method, &parts.uri);
+        return unrouted::no_path(api, table, &parts);
     };
     let Some(route) = routes.with(&parts.method) else {
         return unrouted::no_method(table, routes, &parts);

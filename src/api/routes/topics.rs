@@ -19,6 +19,7 @@ use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
 use switchboard_push::view::AtRevision;
+use switchboard_wire::client::pattern_warning;
 use switchboard_wire::http::{
     SubscribeAnswer, SubscribeBody, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
 };
@@ -30,6 +31,7 @@ use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
 use crate::extract::tenant::Tenant;
+use crate::extract::unknown_names::warn;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error, TopicsRequest};
@@ -446,7 +448,11 @@ async fn change(
     let answer = subscriptions::change(&api, &user, found.value, &change, found.revision).await?;
 
     let headers = found.headers.with_revision(answer.revision);
-    Ok(headers.json(StatusCode::OK, &answer))
+    let mut response = headers.json(StatusCode::OK, &answer);
+    if begins && let Some(warning) = pattern_warning(&change.topics) {
+        warn(response.headers_mut(), &warning);
+    }
+    Ok(response)
 }
 
 async fn ask_all<'g>(

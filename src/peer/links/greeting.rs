@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::framed::{self, FrameReader, LIVELY_SILENCE_MAX};
+use switchboard_runtime::net::http::answer_at_peer_port;
 use switchboard_runtime::net::tls::{PeerName, PeerRole, PeerTls, TLS_RECORD};
 use switchboard_runtime::net::{AddressLimit, AddressPermit, ReadHalf, Stream, WriteHalf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -223,6 +224,8 @@ async fn greet_in_time(
 ) -> io::Result<IncomingLink> {
     let mut preamble = [0; 5];
     stream.read_exact(&mut preamble).await?;
+    answer_at_peer_port(&mut stream, &preamble).await;
+
     let caller = match &me.tls {
         Some(tls) if preamble[0] == TLS_RECORD => {
             let (encrypted, caller) = tls.accept(stream, &preamble).await?;
