@@ -188,7 +188,7 @@ fn record_of(api: &Api, action: &str, extensions: &Extensions) -> AuditRecord {
 }
 
 /// Name of a key in records: `shop/chat` for the key `chat` of the app `shop`.
-fn key_name(stored: &str) -> Arc<str> {
+pub(crate) fn key_name(stored: &str) -> Arc<str> {
     match scope::split(stored) {
         (Some(app), name) => format!("{app}/{name}").into(),
         (None, name) => name.into(),

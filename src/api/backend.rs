@@ -58,6 +58,11 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Name of a revoked key, if this process remembers it. It is for operators, not for callers.
+    fn revoked_key(&self, _hash: &KeyHash) -> Option<Arc<str>> {
+        None
+    }
+
     /// All keys of services, ordered by name.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use crate::route::{Route, Success};
 use crate::routes::{
     apps, audit, bans, calls, connections, control, drain, gateways, keys, logout, members,
     message_backup, message_rules, message_streams, messages, process, push, push_stats, rights,
-    sessions, state, store_moves, sync, topics, user_topics, users, watch, webhooks,
+    servers, sessions, state, store_moves, sync, topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi, session_stream};
@@ -72,8 +72,8 @@ pub(crate) const GROUPS: &[Group] = &[
     },
     Group {
         name: "Gateways",
-        description: "Gateways and totals",
-        routes: &[gateways::ROUTES, drain::ROUTES],
+        description: "Gateways, servers and totals",
+        routes: &[gateways::ROUTES, servers::ROUTES, drain::ROUTES],
     },
     Group {
         name: "Events",

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, KeyHash};
+use switchboard_push::carrier::StreamRefusals;
 use switchboard_push::shares;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
@@ -83,6 +84,8 @@ pub(crate) struct ApiState {
     /// Rates of events, by app.
     pub(crate) event_rates: Arc<token_bucket::Rates<Arc<str>>>,
     pub(crate) audit: Arc<AuditLog>,
+    /// Refused session streams. A gateway shares them with its carrier.
+    pub(crate) stream_refusals: Arc<StreamRefusals>,
     /// Limits the log lines about failed pushes of goim's services.
     pub(crate) goim_failures: Arc<LogThrottle>,
     /// OpenAPI description, made at the first request.
@@ -94,6 +97,7 @@ impl Api {
         let info = backend.info();
         let process = telemetry::process_name(&info.role, &info.id);
         telemetry::start_counters(&process);
+        let stream_refusals = backend.carrier().map(|carrier| Arc::clone(&carrier.refusals));
 
         Self(Arc::new(ApiState {
             backend,
@@ -113,6 +117,7 @@ impl Api {
             rates: Arc::default(),
             event_rates: Arc::default(),
             audit: Arc::new(AuditLog::new(&info.role, &info.id)),
+            stream_refusals: stream_refusals.unwrap_or_default(),
             goim_failures: Arc::default(),
             description: OnceLock::new(),
         }))

@@ -67,6 +67,10 @@ impl Error {
         self.status
     }
 
+    pub(super) fn message(&self) -> &str {
+        &self.body.error.message
+    }
+
     /// Attributes a body that is too large to the setting for pushes. Other errors stay the same.
     pub(super) fn for_push_body(self) -> Self {
         if self.status == StatusCode::PAYLOAD_TOO_LARGE {

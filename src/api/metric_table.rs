@@ -202,8 +202,10 @@ pub(crate) const METRICS: &[Metric] = &[
     // The directory
     gauge("switchboard_entries", "Live connections in the directory."),
     gauge("switchboard_users_online", "Users with a live connection."),
-    gauge("switchboard_sessions", "Live sessions of gateways."),
-    gauge("switchboard_sessions_undrained", "Live sessions of gateways that are not drained."),
+    gauge("switchboard_sessions", "Live sessions of gateways and servers."),
+    gauge("switchboard_sessions_undrained", "Live sessions of gateways and servers that are not drained."),
+    gauge("switchboard_gateways", "Live sessions of gateways, also of custom ones, without servers."),
+    gauge("switchboard_gateways_undrained", "Live sessions of gateways that are not drained, without servers."),
     gauge("switchboard_state_hash", "First 52 bits of the SHA-256 of the state at switchboard_state_hash_revision."),
     gauge("switchboard_state_hash_revision", "Revision of switchboard_state_hash. Equal ones have equal hashes."),
     gauge("switchboard_state_bytes", "Memory of the directory's state, estimated."),
@@ -217,7 +219,7 @@ pub(crate) const METRICS: &[Metric] = &[
     counter(NODE, "switchboard_takeovers_total", "Takeovers of exclusive connections."),
     counter(NODE, "switchboard_lease_renewals_total", "Renewals that this node acknowledged."),
     counter(NODE, "switchboard_session_expirations_total", "Sessions that this node ended because their lease ran out."),
-    counter(NODE, "switchboard_session_deaths_total", "Sessions ended early because their gateway had crashed."),
+    counter(NODE, "switchboard_session_deaths_total", "Sessions ended early because their gateway or server had crashed."),
     histogram("switchboard_lease_expiry_lag_seconds", "Time from the end of a lease to the end of its session."),
     counter(NODE, "switchboard_release_posts_total", "Requests to custom gateways that they release connections, by result.")
         .by(&["result=told|refused|unreachable|dropped"]),
@@ -319,7 +321,19 @@ pub(crate) const METRICS: &[Metric] = &[
     counter(SERVERS, "switchboard_push_forgotten_total", "Records about disconnected clients that a full memory dropped, by kind.")
         .by(&["kind=former_connection|missed_push"]),
     counter(SERVERS, "switchboard_custom_gateway_misses_total", "Attempts to push that custom gateways did not answer."),
+
+    // Servers on session streams
+    gauge("switchboard_servers", "Live sessions of servers."),
+    gauge("switchboard_server_connections", "Live connections of servers."),
+    gauge("switchboard_carriers_undrained", "Gateways that take session streams: neither custom nor drained."),
+    counter(NODE, "switchboard_server_ends_total", "Ended sessions of servers, by cause. Counted by the leader.")
+        .by(&["cause=closed|crashed|cut_off|key_revoked"]),
+    counter(NODE, "switchboard_server_disconnects_total", "Connections that servers closed on request, by cause. Counted by the leader.")
+        .by(&["cause=kicked|banned|logged_out|replaced"]),
     gauge("switchboard_session_streams", "Session streams that this gateway carries."),
+    gauge("switchboard_session_streams_stalled", "Session streams of this gateway whose servers acknowledge no pushes."),
+    counter(SERVERS, "switchboard_session_stream_refusals_total", "Session streams that this process refused, by cause.")
+        .by(&["cause=key|role|app|limit|draining|name_taken|not_a_gateway|other"]),
 
     // Message store
     counter(SERVERS, "switchboard_store_requests_total", "Appended messages, reads and deletes of this process, by result.")

@@ -11,9 +11,10 @@ use axum::{Extension, Router};
 use switchboard_runtime::net::http::Responder;
 
 use crate::middleware::observe::{self, Observation};
-use crate::middleware::{access, cors, respell};
+use crate::middleware::{access, cors, respell, unrouted};
 use crate::route::{Group, PathRoutes, Route, RouteTable};
 use crate::rule::{Access, is_goim_path};
+use crate::session_stream::Handshake;
 use crate::{Api, ApiLimits, Backend, catalog, compat, console};
 
 /// Routes of the API over `backend`. Serve them with [`switchboard_runtime::net::http::serve`],
@@ -88,10 +89,11 @@ impl std::fmt::Debug for ApiRouter {
 
 impl Responder for ApiRouter {
     async fn respond(&self, request: Request) -> Response {
-        if let Some(own) = &self.own
-            && let Some(routes) = own.find(&request)
-        {
-            return own.guard(Some(routes), request).await;
+        if let Some(own) = &self.own {
+            let routes = own.find(&request);
+            if routes.is_some() || unrouted::is_socket_at_console(&request) {
+                return own.guard(routes, request).await;
+            }
         }
         self.others.respond(request).await
     }
@@ -118,9 +120,13 @@ impl OwnRoutes {
         let observation =
             Observation::begin(&self.api, routes.map(|routes| routes.path), &mut request);
         let is_for_goim = is_goim_path(request.uri().path());
+        let handshake = routes.and_then(|routes| Handshake::of(&self.api, routes.path, &request));
 
         let mut response =
             access::check(&self.api, &self.table, routes, &observation.id, request).await;
+        if let Some(handshake) = handshake {
+            handshake.finish(&self.api, &response);
+        }
         if is_for_goim {
             response = compat::goim::envelope::enclose_error(response);
         }

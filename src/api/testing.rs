@@ -578,6 +578,9 @@ impl Backend for TestBackend {
             if request == DirectoryRequest::Loading {
                 return Ok(Answer::Loading(Vec::new()));
             }
+            if matches!(request, DirectoryRequest::ServerEnds { .. }) {
+                return Ok(Answer::ServerEnds(Default::default()));
+            }
             if request.since() > 0 {
                 let answer = self.changed(request)?;
                 self.access_changes.send_replace(());

@@ -87,6 +87,10 @@ impl Backend for GatewayBackend {
         self.directory.keys().key(hash)
     }
 
+    fn revoked_key(&self, hash: &KeyHash) -> Option<Arc<str>> {
+        self.directory.keys().revoked(hash)
+    }
+
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
         self.directory.keys().keys()
     }

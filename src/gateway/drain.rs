@@ -14,6 +14,10 @@
 //! leader that registers them there, nobody can fetch a replay buffer: the process then closes its
 //! clients and forgets them.
 //!
+//! *Session streams* are asked to move, and are served until they have. No deadline of a drain
+//! closes one, because all users of its server would go offline. A process that ends waits for its
+//! streams only while another gateway takes them.
+//!
 //! *The drain mark.* An operator's drain is a mark in the directory. It reaches the gateway through
 //! its replica, in a change or in a snapshot. A process that ends marks itself, so that other
 //! gateways send it no clients; that mark ends with the session.
@@ -46,6 +50,12 @@ const SLICE: usize = 256;
 
 /// Interval between log lines about the progress of a drain.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval between looks at the session streams that remain. They can stay for days.
+const STREAMS_TICK: Duration = Duration::from_millis(200);
+
+/// Interval between log lines about these streams.
+const STREAMS_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time without another gateway that accepts clients, or without a leader, after which clients are
 /// no longer expected to arrive elsewhere. A gateway that is being replaced is back sooner.
@@ -91,6 +101,7 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
                         if !all_left {
                             driver.admission.close_rest(CloseCode::Restart);
                         }
+                        streams_left(driver).await;
                         tracing::info!(
                             all_left,
                             "drained; it takes no clients until `switchboard gateways undrain`"
@@ -141,9 +152,7 @@ pub(super) async fn drain_for_shutdown(
         while driver.table().draining.awaits_clients() {
             sleep(TICK).await;
         }
-        while driver.peers.carrier.count() > 0 && driver.admission.redirects.has_others() {
-            sleep(TICK).await;
-        }
+        streams_left_or_stranded(driver).await;
 
         if driver.table().detached().len() > 0 {
             sleep(LAST_ANSWERS).await;
@@ -156,6 +165,59 @@ pub(super) async fn drain_for_shutdown(
     }
 }
 
+/// Waits until no session stream remains, and logs when the streams have nowhere to go.
+async fn streams_left(driver: &Driver) {
+    let carrier = &driver.peers.carrier;
+    let mut had_others = true;
+    let mut next_line = Deadline::after(LOG_INTERVAL);
+
+    while let streams @ 1.. = carrier.count() {
+        let has_others = carrier.has_others(&*driver.peers.replica);
+        if has_others && !had_others {
+            tracing::info!(streams, "another gateway takes session streams again");
+            carrier.ask_all_to_move();
+            next_line = Deadline::after(LOG_INTERVAL);
+        } else if has_others != had_others || next_line.has_passed() {
+            log_remaining_streams(streams, has_others);
+            next_line = Deadline::after(STREAMS_LOG_INTERVAL);
+        }
+
+        had_others = has_others;
+        sleep(STREAMS_TICK).await;
+    }
+}
+
+fn log_remaining_streams(streams: usize, has_others: bool) {
+    if has_others {
+        tracing::warn!(
+            streams,
+            "session streams have not moved; their servers may lack the address of another gateway"
+        );
+    } else {
+        tracing::warn!(
+            streams,
+            "session streams have nowhere to go, and stay here; undrain or start another gateway \
+             before this one stops"
+        );
+    }
+}
+
+/// Waits until no session stream remains, or no other gateway takes them.
+async fn streams_left_or_stranded(driver: &Driver) {
+    let carrier = &driver.peers.carrier;
+    while let streams @ 1.. = carrier.count() {
+        if !carrier.has_others(&*driver.peers.replica) {
+            tracing::warn!(
+                streams,
+                "session streams have nowhere to go; the users of their servers get no pushes \
+                 until a gateway takes them"
+            );
+            return;
+        }
+        sleep(TICK).await;
+    }
+}
+
 async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Output = ()>) -> bool {
     let is_done = tokio::select! {
         done = deadline.limit(done) => done.is_ok(),
@@ -165,6 +227,7 @@ async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Outp
     if !is_done {
         tracing::warn!(
             open = driver.admission.connection_limit.taken(),
+            streams = driver.peers.carrier.count(),
             "the drain took too long; closing the rest"
         );
     }
@@ -178,6 +241,7 @@ async fn evict_clients(driver: &Driver, plan: &DrainPlan) {
     let open = driver.admission.connection_limit.taken();
     tracing::info!(
         open,
+        streams = driver.peers.carrier.count(),
         rate_per_s = plan.rate_per_s,
         deadline_ms = plan.deadline_ms,
         "draining: clients are asked to reconnect elsewhere"
@@ -308,6 +372,7 @@ async fn log_progress(driver: &Driver) {
         ticks.tick().await;
         tracing::info!(
             open = driver.admission.connection_limit.taken(),
+            streams = driver.peers.carrier.count(),
             "draining: clients are leaving"
         );
     }

@@ -760,6 +760,7 @@ fn update_gauges(driver: &Driver) {
 
     metrics.upstream_waiting(driver.upstream.as_deref().map_or(0, Upstream::waiting));
     metrics.draining(table.draining.is_draining());
+    metrics.stalled_streams(driver.peers.carrier.stalled());
 
     let (topics, subscriptions) = table.subscriptions().totals();
     metrics.subscriptions(topics, subscriptions);

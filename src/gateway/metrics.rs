@@ -28,6 +28,7 @@ struct Handles {
     resumed: Counter,
     begun_anew: Counter,
     draining: Gauge,
+    stalled_streams: Gauge,
     connect_seconds: Histogram,
     queued_bytes: Gauge,
     slow_consumers: Counter,
@@ -124,6 +125,7 @@ impl GatewayMetrics {
             ),
             sent_away: counter!("switchboard_gateway_sent_away_total", "process" => p()),
             draining: gauge!("switchboard_gateway_draining", "process" => p()),
+            stalled_streams: gauge!("switchboard_session_streams_stalled", "process" => p()),
             connect_seconds: histogram!(
                 "switchboard_gateway_connect_duration_seconds",
                 "process" => p()
@@ -187,6 +189,11 @@ impl GatewayMetrics {
             ("reason", reason.into()),
         ];
         counter!("switchboard_gateway_resume_failures_total", &labels).increment(1);
+    }
+
+    /// Sets the number of session streams whose processes are stalled.
+    pub(super) fn stalled_streams(&self, count: usize) {
+        self.0.stalled_streams.set(count as f64);
     }
 
     /// Sets whether the gateway is draining.

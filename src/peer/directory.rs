@@ -304,6 +304,7 @@ impl Directory {
             (
                 DirectoryRequest::Cluster
                 | DirectoryRequest::Loading
+                | DirectoryRequest::ServerEnds { .. }
                 | DirectoryRequest::StoreRestart,
                 _,
             ) => "any node",

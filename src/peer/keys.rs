@@ -1,11 +1,15 @@
 //! Keys of services, as received by watches.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use switchboard_directory::{ApiKey, ApiKeys, KeyHash};
 
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::watch::{KeyChange, KeyChanges};
+
+/// Most revoked keys whose names are kept.
+const REVOKED_MAX: usize = 256;
 
 /// All keys of the directory. Without a connection to the directory, the latest known keys stay.
 #[derive(Debug, Default)]
@@ -17,13 +21,20 @@ struct KnownKeys {
     keys: Option<ApiKeys>,
     /// Keys of a new watch that has not sent all of them yet.
     incomplete: Option<ApiKeys>,
+    /// Hashes and names of the keys that this process has seen go, the newest first.
+    revoked: VecDeque<(KeyHash, Arc<str>)>,
 }
 
 impl KeyRing {
     /// Applies changes from a watch, or replaces all keys.
     pub fn learn(&self, frame: KeyChanges) {
         let mut known = self.0.write();
-        let KnownKeys { keys, incomplete } = &mut *known;
+        let KnownKeys { keys, incomplete, revoked } = &mut *known;
+        let mut note_revoked = |key: &ApiKey| {
+            revoked.truncate(REVOKED_MAX - 1);
+            revoked.push_front((key.hash, Arc::clone(&key.name)));
+        };
+
         if frame.anew {
             *incomplete = Some(ApiKeys::default());
         }
@@ -36,6 +47,9 @@ impl KeyRing {
             match change {
                 KeyChange::Put(key) => changed.put(key),
                 KeyChange::Removed(name) => {
+                    if let Some(key) = changed.named(&name) {
+ note_revoked(key);
+}
                     changed.remove(&name);
                 }
             }
@@ -44,6 +58,11 @@ impl KeyRing {
         if !frame.more
             && let Some(complete) = incomplete.take()
         {
+            for key in keys.iter().flat_map(ApiKeys::iter) {
+                if complete.get(&key.hash).is_none() {
+                    note_revoked(key);
+                }
+            }
             *keys = Some(complete);
         }
     }
@@ -59,6 +78,13 @@ impl KeyRing {
     /// A sentence that says why no keys are known yet.
     pub fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
         self.read(|keys| keys.get(hash).cloned())
+    }
+
+    /// Name of a key that was revoked since the start of this process.
+    pub fn revoked(&self, hash: &KeyHash) -> Option<Arc<str>> {
+        let known = self.0.read();
+        let (_, name) = known.revoked.iter().find(|(revoked, _)| revoked == hash)?;
+        Some(Arc::clone(name))
     }
 
     /// All keys, ordered by name.
@@ -135,6 +161,8 @@ mod tests {
         assert_eq!(names(&ring).as_deref(), Some("b d"));
         assert_eq!(ring.key(&KeyHash::of("d")), Ok(Some(key("d"))));
         assert_eq!(ring.key(&KeyHash::of("a")), Ok(None));
+        assert_eq!(ring.revoked(&KeyHash::of("a")).as_deref(), Some("a"));
+        assert_eq!(ring.revoked(&KeyHash::of("b")), None);
     }
 
     #[test]

@@ -139,6 +139,8 @@ pub enum GatewayAsk {
     Carried(AttachmentId, Box<GatewayAsk>),
     /// Only in `Carried`: tells the process of missed pushes. Answered with `Noted`.
     Missed(MissedPushes),
+    /// Lists the session streams of the gateway. Since version 15.
+    Streams,
 }
 
 impl GatewayAsk {
@@ -154,6 +156,7 @@ impl GatewayAsk {
             Self::PushOutages => super::versions::STORE_USAGE,
             Self::Call(_) | Self::CancelCall(_) => super::versions::CALLS,
             Self::Carried(..) | Self::Missed(_) => super::versions::SESSION_STREAMS,
+            Self::Streams => super::versions::STREAM_REPORTS,
             _ => 0,
         }
     }
@@ -310,6 +313,8 @@ pub enum GatewayAnswer {
         #[serde(default, skip_serializing_if = "is_default")]
         cursor: Option<u64>,
     },
+    /// To `Streams`.
+    Streams(super::stream_report::CarrierReport),
 }
 
 /// Subscriber of a topic.

@@ -13,6 +13,7 @@
 //! - `delivery`, `recovery`: pushes to gateways and their results; hand-overs of clients
 //! - `tagged`: encoding of these, and of queries; `legacy`: their forms in earlier releases
 //! - `call`: call to one client, and its outcome
+//! - `stream_report`: session streams, as their carrier reports them
 //! - `stored`: positions of stored messages, and the requests of their store
 //! - `store_link`: frames between a process and the embedded store
 //! - `store_backup`: its requests for backups
@@ -76,6 +77,9 @@ pub mod store_link;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod stored;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod stream_report;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod survey;

@@ -79,3 +79,6 @@ pub const LOADING_MEMBERS: u8 = 15;
 
 /// First version in which a node knows why the sessions of servers have ended.
 pub const SERVER_ENDS: u8 = 15;
+
+/// First version in which a gateway reports its session streams.
+pub const STREAM_REPORTS: u8 = 15;

@@ -334,10 +334,12 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
         "session_stream",
         &[
             "answer",
+            "audit",
             "context",
             "error",
             "extract",
             "middleware",
+            "policy",
             "pusher",
             "route",
             "routes",
@@ -371,6 +373,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
             "route",
             "routes",
             "rule",
+            "session_stream",
         ],
     ),
     (

@@ -198,7 +198,7 @@ fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> Wit
 }
 
 /// Whether an operator asks for the numbers of all apps together.
-fn wants_all_apps(caller: &Caller, query: &Query) -> Result<bool, Error> {
+pub(super) fn wants_all_apps(caller: &Caller, query: &Query) -> Result<bool, Error> {
     let wants = query.parsed("all_apps")?.unwrap_or(false);
     if wants && caller.has_key_of_app() {
         return Err(Error::new(
@@ -281,7 +281,8 @@ fn count(view: &dyn View) -> AtRevision<ClusterLoad> {
     }
 }
 
-async fn leases(backend: &dyn Backend) -> HashMap<Epoch, u64> {
+/// Rest of each lease, in ms. Empty if no leader answers.
+pub(super) async fn leases(backend: &dyn Backend) -> HashMap<Epoch, u64> {
     match Deadline::after(LEASES_WITHIN)
         .limit(backend.ask(DirectoryRequest::Leases))
         .await
@@ -294,9 +295,9 @@ async fn leases(backend: &dyn Backend) -> HashMap<Epoch, u64> {
 fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64>) -> Vec<Gateway> {
     let draining = |session: &Session| drains.contains_key(&session.gateway);
     // The weight of a gateway is higher with fewer clients. Adding one gives an empty gateway a
-    // finite weight. Drained gateways have none.
+    // finite weight. Drained gateways have none, and neither have servers, which list no URL.
     let inverse = |session: &Session, connections: u64| {
-        if draining(session) {
+        if draining(session) || session.attachment.is_some() {
             0.0
         } else {
             1.0 / (connections as f64 + 1.0)

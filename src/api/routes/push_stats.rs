@@ -5,27 +5,21 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::handler::Handler;
-use axum::http::{HeaderMap, Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::Response;
-use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use switchboard_directory::{Epoch, Role, Session};
 use switchboard_push::view::SessionLoad;
-use switchboard_wire::http::{FailingGateway, Member, PushResults, PushStats};
+use switchboard_wire::http::{FailingGateway, PushResults, PushStats};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
-use super::{process, shared_urls};
+use super::{reports, shared_urls};
 use crate::extract::request::Query;
-use crate::nodes::NodeApi;
 use crate::route::{Route, Success, parameter};
 use crate::rule::Rule;
 use crate::{Api, Error, answer};
 
-/// Name of a process, with its results if it has answered.
-struct Report {
-    name: String,
-    results: Option<PushResults>,
-}
+type Report = reports::Report<PushResults>;
 
 const LOCAL: &[parameter::Parameter] = &[parameter::query(
     "local",
@@ -55,7 +49,8 @@ async fn get(State(api): State<Api>, query: Query) -> Result<Response, Error> {
     let mut outages = api.backend.pushes().outages(&api.audit.name);
 
     if !query.parsed("local")?.unwrap_or(false) {
-        let (nodes, gateways) = join(of_nodes(&api), of_gateways(&api)).await;
+        let of_nodes = reports::of_nodes(&api, "/v1/cluster/pushes?local=true");
+        let (nodes, gateways) = join(of_nodes, of_gateways(&api)).await;
         let reports: Vec<Report> = nodes.into_iter().chain(gateways).collect();
         for results in reports.iter().filter_map(|report| report.results.as_ref()) {
             outages.extend_from_slice(&results.outages);
@@ -72,41 +67,6 @@ async fn get(State(api): State<Api>, query: Query) -> Result<Response, Error> {
         shared_deliver_url,
     };
     Ok(answer::json(StatusCode::OK, &results))
-}
-
-/// Asks the other directory nodes.
-async fn of_nodes(api: &Api) -> Vec<Report> {
-    let Ok(cluster) = process::cluster_of(api).await else {
-        return vec![Report {
-            name: "all directory nodes".to_owned(),
-            results: None,
-        }];
-    };
-
-    let named = cluster
-        .members
-        .iter()
-        .map(|member| (format!("node {}", member.id), member));
-    let others = named.filter(|(name, _)| **name != *api.audit.name);
-    let asked = others.map(|(name, member)| async move {
-        let results = of_node(api, member).await;
-        Report { name, results }
-    });
-    join_all(asked).await
-}
-
-async fn of_node(api: &Api, member: &Member) -> Option<PushResults> {
-    for NodeApi { url, http } in api.backend.nodes()?.of(member) {
-        let url = format!("{url}/v1/cluster/pushes?local=true");
-        let within = api.limits.gateway_timeout;
-        if let Ok(answer) = http
-            .request(Method::GET, &url, HeaderMap::new(), Bytes::new(), within)
-            .await
-        {
-            return serde_json::from_slice(&answer.body).ok();
-        }
-    }
-    None
 }
 
 /// Asks the other gateways. Custom gateways take no pushes from services.

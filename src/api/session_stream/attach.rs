@@ -16,9 +16,10 @@ use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
+use switchboard_wire::stream_report::StreamEnd;
 use tokio::time::sleep;
 
-use super::Peer;
+use super::{Peer, refusals};
 use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME, Options};
 use super::frames::{self, CloseReason, Socket};
 use super::path::Path;
@@ -106,6 +107,10 @@ pub(super) async fn attach<'a>(
     let body = head.body();
     let result =
         await_with_heartbeats(socket, peer, async { attach_session(peer, body?).await }).await?;
+
+    if let Err(error) = &result {
+        refusals::of_attach(&peer.api, &peer.origin, error);
+    }
 
     let response = match &result {
         Ok((_, answer)) => Ok(answer::json(StatusCode::OK, answer)),
@@ -217,6 +222,7 @@ async fn attach_session(
         )
     };
     let (place, revision) = attached.ok_or_else(over)?;
+    place.set_end(StreamEnd::Lost);
 
     // A gateway that lags may have attached the session to a later app with the same id. It learns
     // of that before it shows the attachment.
@@ -258,9 +264,10 @@ async fn propose(
         epoch,
         number: attachment.number,
     };
+    let name = Arc::clone(&process.gateway);
     let place = peer
         .carrier
-        .add(id, terms.clone())
+        .add(id, name, Arc::clone(&peer.origin), terms.clone())
         .ok_or_else(|| fenced("attachment: the number is in use"))?;
 
     let command = AttachmentCommand::Attach {

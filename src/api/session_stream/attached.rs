@@ -1,8 +1,9 @@
-//! Session stream with an attached session: the requests and results of its process, its
-//! heartbeats, and its end.
+//! Session stream with an attached session: the requests and results of its process, and its
+//! heartbeats.
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,18 +13,18 @@ use futures_util::stream::{FuturesUnordered, SplitSink, SplitStream};
 use futures_util::{FutureExt, StreamExt};
 use serde::Deserialize;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{AttachmentCommand, AttachmentId, Revision, Serial};
+use switchboard_directory::{AttachmentId, Revision, Serial};
 use switchboard_push::carrier::{CarriedStream, StreamRegistration, TICK};
 use switchboard_runtime::clock::millis;
+use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
 use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, OpBody};
-use switchboard_wire::peer::Answer;
-use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::Peer;
+use super::ending::{AttachmentState, EndRequest, EndedStream, attachment_state};
 use super::frames::{self, CLOSE_WITHIN, CloseReason, Head, Incoming, Socket};
 use super::pushes::Pushes;
 use crate::Error;
@@ -36,10 +37,6 @@ use crate::routes::{sessions, sync};
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 pub(super) const HEARTBEAT_FRAME: &[u8] = br#"{"type":"heartbeat"}"#;
-
-/// Longest attempt to end the session of a lost stream. It covers an election. A later end could
-/// meet a process that waits for the same majority to attach again.
-const END_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Most open requests beside pushes. A process sends one after the other, but may give one up.
 const REQUESTS_MAX: usize = 16;
@@ -54,14 +51,6 @@ struct SyncBody {
     seq: Option<u64>,
     #[serde(default)]
     pending: Vec<Serial>,
-}
-
-/// State of an attachment, as the view of this gateway shows it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AttachmentState {
-    Current,
-    Replaced,
-    Ended,
 }
 
 /// Options of one session stream.
@@ -88,6 +77,7 @@ pub(super) struct AttachedStream<'a> {
     /// Whether the process has used the stream. A process that gives an `attach` up closes its
     /// stream, which then says nothing about its life.
     is_confirmed: AtomicBool,
+    end_request: Lock<EndRequest>,
 }
 
 impl<'a> AttachedStream<'a> {
@@ -107,6 +97,7 @@ impl<'a> AttachedStream<'a> {
             options,
             requests,
             is_confirmed: false.into(),
+            end_request: Lock::default(),
         }
     }
 
@@ -122,6 +113,9 @@ impl<'a> AttachedStream<'a> {
         let reattach_ms = self.options.reattach_within.map(millis);
         tracing::info!(
             gateway = %self.process.gateway,
+            application = peer.origin.application.as_deref(),
+            host = peer.origin.host.as_deref(),
+            key = peer.origin.key.as_deref(),
             epoch,
             attachment = number,
             reattach_ms,
@@ -132,23 +126,19 @@ impl<'a> AttachedStream<'a> {
         peer.api.metrics.session_streams.increment(1);
         let end = own_wakes::absorbing(pin!(self.run(&mut sink, &mut source))).await;
         peer.api.metrics.session_streams.decrement(1);
-        tracing::info!(
-            gateway = %self.process.gateway,
-            epoch,
-            attachment = number,
-            ?end,
-            "a session stream has ended"
-        );
 
         let last = self.stream().take_unwritten();
-        let revision = self.revision;
-        let grace = match end {
-            CloseReason::Lost if self.is_confirmed.load(Ordering::Relaxed) => {
-                self.options.reattach_within
-            }
-            CloseReason::Unauthorized => Some(Duration::ZERO),
-            _ => None,
+        let is_confirmed = self.is_confirmed.load(Ordering::Relaxed);
+        let ended = EndedStream {
+            peer,
+            id,
+            name: Arc::clone(&self.process.gateway),
+            revision: self.revision,
+            reason: &end,
+            request: *self.end_request.lock(),
+            reattach_within: self.options.reattach_within.filter(|_| is_confirmed),
         };
+        self.place.set_end(ended.kind());
         drop(self);
 
         let mut socket = sink.reunite(source).expect("both halves are of one socket");
@@ -163,7 +153,7 @@ impl<'a> AttachedStream<'a> {
             drop(socket);
             drop(permit);
         };
-        tokio::join!(closing, end_session(peer, id, revision, grace));
+        tokio::join!(ended.log(), closing, ended.end_session());
     }
 
     async fn run(
@@ -312,8 +302,22 @@ impl<'a> AttachedStream<'a> {
             .ok_or_else(over)
     }
 
-    async fn end(&self, body: Result<EndSessionBody, Error>) -> Result<Response, Error> {
-        sessions::end_session(&self.peer.api, self.stream().id.epoch, body?.fenced).await
+    /// Notes the request at once, because the close of the socket may be the next thing read.
+    fn end(
+        &self,
+        body: Result<EndSessionBody, Error>,
+    ) -> BoxFuture<'_, Result<Response, Error>> {
+        let fenced = body.map(|body| body.fenced);
+        if let Ok(fenced) = fenced {
+            *self.end_request.lock() = EndRequest::Open { fenced };
+        }
+
+        Box::pin(async move {
+            let epoch = self.stream().id.epoch;
+            let response = sessions::end_session(&self.peer.api, epoch, fenced?).await?;
+            *self.end_request.lock() = EndRequest::Done;
+            Ok(response)
+        })
     }
 
     async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> CloseReason {
@@ -340,6 +344,7 @@ impl<'a> AttachedStream<'a> {
                 let epoch = self.stream().id.epoch;
                 tracing::warn!(
                     %gateway,
+                    application = self.peer.origin.application.as_deref(),
                     epoch,
                     "the process of a session stream is stalled; pushes to it fail"
                 );
@@ -353,8 +358,8 @@ impl<'a> AttachedStream<'a> {
         let mut was_draining = false;
         loop {
             let is_draining = *draining.borrow_and_update();
-            if is_draining && !was_draining {
-                self.stream().ask_to_move();
+            if is_draining != was_draining {
+                self.place.set_draining(is_draining);
             }
             was_draining = is_draining;
             self.peer.carrier.spread(self.peer.api.backend.view());
@@ -376,39 +381,5 @@ impl<'a> AttachedStream<'a> {
                 Ok(()) = draining.changed() => {}
             }
         }
-    }
-}
-
-/// State of an attachment that was made at `revision`.
-fn attachment_state(peer: &Peer, id: AttachmentId, revision: Revision) -> AttachmentState {
-    let at = peer.api.backend.view().session(id.epoch);
-    if at.revision < revision {
-        // The view does not show the attachment yet.
-        return AttachmentState::Current;
-    }
-    let Some(session) = at.value else {
-        return AttachmentState::Ended;
-    };
-
-    match &session.attachment {
-        Some(latest) if latest.number > id.number => AttachmentState::Replaced,
-        _ => AttachmentState::Current,
-    }
-}
-
-/// Ends the session of a closed stream, unless its process attaches again within `grace`. The
-/// lease decides without a grace period, without a majority, and if this gateway stops first.
-async fn end_session(peer: &Peer, id: AttachmentId, revision: Revision, grace: Option<Duration>) {
-    let Some(grace) = grace else { return };
-    let waited = peer.stop.run_until_cancelled(sleep(grace)).await;
-    if waited.is_none() || attachment_state(peer, id, revision) != AttachmentState::Current {
-        return;
-    }
-
-    let lose = peer
-        .api
-        .ask(DirectoryRequest::Attachment(AttachmentCommand::Lose(id)));
-    if let Ok(Ok(Answer::Changed(Ok(_)))) = Deadline::after(END_WITHIN).limit(lose).await {
-        tracing::info!(epoch = id.epoch, "a session has ended with its stream");
     }
 }

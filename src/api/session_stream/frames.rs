@@ -54,12 +54,21 @@ pub(super) enum CloseReason {
 }
 
 impl CloseReason {
+    /// Rule of the protocol that the process has broken, if that is the reason.
+    pub(super) fn violation(&self) -> Option<&str> {
+        match self {
+            Self::Violation(why) => Some(&why[..why.floor_char_boundary(REASON_BYTES_MAX)]),
+            Self::TooLarge => Some("a frame exceeds frame_bytes_max"),
+            _ => None,
+        }
+    }
+
     fn frame(&self) -> Option<CloseFrame> {
         let (code, reason) = match self {
             Self::Lost => return None,
             Self::Stopping => (1001, "the gateway stops"),
-            Self::Violation(why) => (1008, &why[..why.floor_char_boundary(REASON_BYTES_MAX)]),
-            Self::TooLarge => (1009, "a frame exceeds frame_bytes_max"),
+            Self::Violation(_) => (1008, self.violation()?),
+            Self::TooLarge => (1009, self.violation()?),
             Self::Unauthorized => (
                 4401,
                 "the key is revoked or has expired, or its app is disabled or removed",

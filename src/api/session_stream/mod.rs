@@ -3,6 +3,8 @@
 //!
 //! - `frames` reads and writes the messages of the socket
 //! - `attach` carries out the first request, and `attached` serves the stream from then on
+//! - `ending` logs the end of a stream, and ends its session
+//! - `origin` and `refusals` tell operators who has called, and why a stream was refused
 //! - `path` finds out whether a closed stream shows the end of its process
 //! - `pushes` carries out the pushes of the process, in order
 //!
@@ -10,9 +12,12 @@
 
 mod attach;
 mod attached;
+mod ending;
 mod frames;
+mod origin;
 mod path;
 mod pushes;
+mod refusals;
 
 use std::sync::Arc;
 
@@ -25,21 +30,25 @@ use switchboard_directory::Role;
 use switchboard_push::carrier::Carrier;
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
+use switchboard_wire::stream_report::StreamOrigin;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_util::sync::CancellationToken;
 
 use self::path::Path;
+pub(crate) use self::refusals::Handshake;
 use crate::extract::caller::Caller;
 use crate::extract::validity::Validity;
 use crate::route::{Route, Success};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
+const PATH: &str = "/v1/sessions:stream";
+
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Gateway, Reach::All),
     description: "A WebSocket on which a process with its own clients holds a session. Only gateways serve it.",
     answers: &[Success::empty(101, "The connection is a session stream.")],
-    ..Route::new("GET", "/v1/sessions:stream", |request, api| {
+    ..Route::new("GET", PATH, |request, api| {
         upgrade.call(request, api)
     })
     .named("openSessionStream", "Open a session stream")
@@ -50,6 +59,7 @@ struct Peer {
     api: Api,
     carrier: Arc<Carrier>,
     caller: Caller,
+    origin: Arc<StreamOrigin>,
     path: Path,
     /// End of the listener.
     stop: CancellationToken,
@@ -85,7 +95,9 @@ async fn upgrade(
     };
 
     let tasks = Arc::clone(&carrier.tasks);
+    let key = caller.key().map(|key| &*key.name);
     let peer = Peer {
+        origin: Arc::new(origin::of(&request, caller.tenant.app(), key)),
         path: Path::of(&request, carrier.api.clone()),
         stop: ListenerInfo::stop_of(request.extensions()),
         api,
@@ -110,8 +122,17 @@ async fn serve(upgraded: OnUpgrade, peer: &Peer, permit: impl Send) {
             Box::pin(attach::attach(&mut socket, peer)),
         )
         .await;
-    match attached.unwrap_or(Err(frames::CloseReason::Unauthorized)) {
-        Ok(attached) => attached.serve(socket, permit).await,
-        Err(end) => frames::close(&mut socket, &end).await,
+    let (end, refusal) = match attached {
+        Ok(Ok(attached)) => return attached.serve(socket, permit).await,
+        Ok(Err(end)) => {
+            let refusal = end.violation().map(Error::bad_request);
+            (end, refusal)
+        }
+        Err(refusal) => (frames::CloseReason::Unauthorized, Some(refusal)),
+    };
+
+    if let Some(refusal) = refusal {
+        refusals::of_attach(&peer.api, &peer.origin, &refusal);
     }
+    frames::close(&mut socket, &end).await;
 }

@@ -260,6 +260,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
                 .pushes
                 .outages(&format!("gateway {}", context.settings.id)),
         ),
+        GatewayAsk::Streams => GatewayAnswer::Streams(context.carrier.report()),
         GatewayAsk::Post(post) => {
             GatewayAnswer::Posted(context.mailboxes.post(post, &context.settings.clients))
         }

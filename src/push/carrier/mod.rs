@@ -2,12 +2,15 @@
 //!
 //! - `stream` numbers the frames to one process, and keeps its credit and its open frames
 //! - `deliveries` and `queries` turn the requests of senders into frames, and results into answers
+//! - `records` and `refusals` keep the facts that operators need
 //! - `spread` evens out the numbers of streams after a rolling restart
 //!
 //! The API serves the sockets, and the requests that come from the processes.
 
 mod deliveries;
 mod queries;
+mod records;
+mod refusals;
 mod spread;
 mod stream;
 
@@ -19,11 +22,15 @@ use switchboard_runtime::lock::{Lock, ReadMostly};
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
+use switchboard_wire::stream_report::{CarrierReport, StreamEnd, StreamOrigin};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::shares::{QueueShare, Shares};
 use crate::view::View;
 pub use deliveries::EnteredDeliveries;
+use records::Records;
+pub use refusals::{REFUSAL_PAUSE_MAX, REFUSAL_RETENTION, StreamRefusals};
 use spread::Spread;
 pub use stream::{CarriedStream, CarriedStreamSettings, Frame, TICK};
 
@@ -43,6 +50,9 @@ pub struct Carrier {
     pub is_draining: watch::Receiver<bool>,
     /// Tasks of the sockets.
     pub tasks: Arc<TaskSet>,
+    /// Streams that the gateway has refused.
+    pub refusals: Arc<StreamRefusals>,
+    records: Lock<Records>,
     streams: ReadMostly<BTreeMap<AttachmentId, Arc<CarriedStream>>>,
     queued: Arc<Shares>,
     spread: Lock<Spread>,
@@ -71,16 +81,20 @@ impl Carrier {
             api,
             is_draining,
             tasks,
+            refusals: Arc::default(),
+            records: Lock::default(),
             streams: ReadMostly::default(),
             queued: Shares::new(QUEUED_BYTES_MAX),
             spread: Lock::default(),
         }
     }
 
-    /// Adds a stream. `None` if another one has the same id.
+    /// Adds a stream of the session `name`. `None` if another one has the same id.
     pub fn add(
         self: &Arc<Self>,
         id: AttachmentId,
+        name: Arc<str>,
+        origin: Arc<StreamOrigin>,
         settings: CarriedStreamSettings,
     ) -> Option<StreamRegistration> {
         let streams = &mut *self.streams.write();
@@ -91,6 +105,7 @@ impl Carrier {
         let share = QueueShare::new(&self.queued, settings.app.as_deref());
         let stream = Arc::new(CarriedStream::new(id, settings, share));
         streams.insert(id, Arc::clone(&stream));
+        self.records.lock().open(id, name, origin);
         Some(StreamRegistration {
             carrier: Arc::clone(self),
             stream,
@@ -105,6 +120,38 @@ impl Carrier {
     /// Number of streams.
     pub fn count(&self) -> usize {
         self.streams.read().len()
+    }
+
+    /// Number of streams whose processes are stalled.
+    pub fn stalled(&self) -> usize {
+        let streams = self.streams.read();
+        streams.values().filter(|stream| stream.is_stalled()).count()
+    }
+
+    /// Open, recently closed and recently refused streams.
+    pub fn report(&self) -> CarrierReport {
+        let mut streams = self.records.lock().list();
+        for open in streams.iter_mut().filter(|stream| stream.close.is_none()) {
+            open.is_stalled = self.stream(open.id).is_some_and(|stream| stream.is_stalled());
+        }
+
+        let refused = self.refusals.list(&format!("gateway {}", self.name));
+        CarrierReport { streams, refused }
+    }
+
+    /// Whether another gateway takes streams. Servers and custom gateways carry none.
+    pub fn has_others(&self, view: &dyn View) -> bool {
+        let drains = view.drains();
+        view.sessions().value.iter().any(|live| {
+            live.session.gateway != self.name && spread::takes_streams(&live.session, &drains)
+        })
+    }
+
+    /// Asks all streams to move.
+    pub fn ask_all_to_move(&self) {
+        for stream in self.streams.read().values() {
+            stream.ask_to_move();
+        }
     }
 
     /// Asks the streams beyond the fair share of this gateway to move, if that is due.
@@ -164,8 +211,27 @@ impl Carrier {
     }
 }
 
+impl StreamRegistration {
+    /// Sets the end that the record of the stream gets. A stream without one leaves no record.
+    pub fn set_end(&self, end: StreamEnd) {
+        self.carrier.records.lock().of_open(self.stream.id).end = Some(end);
+    }
+
+    /// Notes the start or the end of a drain of the carrier. The start asks the stream to move.
+    pub fn set_draining(&self, is_draining: bool) {
+        if is_draining {
+            self.stream.ask_to_move();
+        }
+
+        let mut records = self.carrier.records.lock();
+        records.of_open(self.stream.id).draining_since = is_draining.then(Instant::now);
+    }
+}
+
 impl Drop for StreamRegistration {
     fn drop(&mut self) {
+        // The record goes first, because a later stream can have the same id.
+        self.carrier.records.lock().close(self.stream.id);
         self.carrier.streams.write().remove(&self.stream.id);
         self.stream.close();
     }

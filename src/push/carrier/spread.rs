@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{AttachmentId, Epoch};
+use switchboard_directory::{AttachmentId, Epoch, Session};
 
 use crate::view::{Drains, SessionLoad, View};
 
@@ -27,6 +27,11 @@ pub(super) struct Spread {
     newest_gateway: Epoch,
     rounds_left: u32,
     asked: BTreeSet<Epoch>,
+}
+
+/// Whether the session is that of a gateway of ours that is not drained.
+pub(super) fn takes_streams(session: &Session, drains: &Drains) -> bool {
+    session.addresses.peer.is_some() && !drains.contains_key(&session.gateway)
 }
 
 impl Spread {
@@ -48,9 +53,7 @@ impl Spread {
     ) -> Vec<AttachmentId> {
         let gateways: Vec<Epoch> = sessions
             .iter()
-            .filter(|live| {
-                live.session.addresses.peer.is_some() && !drains.contains_key(&live.session.gateway)
-            })
+            .filter(|live| takes_streams(&live.session, drains))
             .map(|live| live.epoch)
             .collect();
         let Some(&newest) = gateways.iter().max() else {

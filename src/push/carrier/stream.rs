@@ -413,6 +413,10 @@ impl CarriedStream {
         }
     }
 
+    pub(super) fn is_stalled(&self) -> bool {
+        self.state.lock().is_stalled()
+    }
+
     /// Whether the process has left more responses unread than a stream keeps.
     pub fn is_overrun(&self) -> bool {
         let state = &mut *self.state.lock();

@@ -49,9 +49,9 @@ pub struct Server {
     pub library: Option<String>,
     /// Version of the library.
     pub version: Option<String>,
-    /// Name of the key that has opened the stream.
+    /// Name of the key that has opened the stream, as `APP/NAME` for a key of an app.
     pub key: Option<String>,
-    /// Address from which the carrier sees the stream come.
+    /// IP address from which the carrier sees the stream come.
     pub remote: Option<String>,
     /// Gateway to which the session was last attached.
     pub carrier: String,
@@ -113,7 +113,7 @@ pub struct ServerApplication {
     pub connections: u64,
     /// Number of servers whose state is not `serving`.
     pub unwell: u64,
-    /// Their hosts, sorted.
+    /// Their hosts, or else their addresses, sorted.
     pub hosts: Vec<String>,
     /// Their libraries with versions, sorted.
     pub libraries: Vec<String>,
@@ -228,11 +228,11 @@ pub struct EndedServer {
 pub enum StreamRefusalCause {
     /// The key is missing, wrong, revoked or expired.
     Key,
-    /// The key lacks the role `gateway`.
+    /// The key lacks the role `gateway`, or is limited to some users or topics.
     Role,
     /// The app does not exist, is disabled, or is not that of the key.
     App,
-    /// The gateway or the app has its maximum of streams or sessions.
+    /// The gateway has its maximum of streams, or the key its rate of requests.
     Limit,
     /// The gateway is draining or starting.
     Draining,
@@ -246,18 +246,6 @@ pub enum StreamRefusalCause {
 }
 
 impl StreamRefusalCause {
-    /// All causes.
-    pub const ALL: [Self; 8] = [
-        Self::Key,
-        Self::Role,
-        Self::App,
-        Self::Limit,
-        Self::Draining,
-        Self::NameTaken,
-        Self::NotAGateway,
-        Self::Other,
-    ];
-
     /// Name in JSON and in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -285,6 +273,9 @@ pub struct RefusedStream {
     pub application: Option<String>,
     /// Name of the machine, as the caller gives it.
     pub host: Option<String>,
+    /// IDs of the processes that were refused last.
+    #[serde(default)]
+    pub pids: Vec<u64>,
     /// IP address of the caller.
     pub remote: String,
     /// Name of the key, if the process knows it.
@@ -295,6 +286,9 @@ pub struct RefusedStream {
     pub count: u64,
     /// Time since the latest one, in ms.
     pub age_ms: u64,
+    /// Time for which the refusals had then followed each other without a pause, in ms.
+    #[serde(default)]
+    pub lasting_ms: u64,
     /// Message of the latest one.
     pub message: String,
 }

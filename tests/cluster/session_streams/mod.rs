@@ -6,6 +6,7 @@ mod deliver_url;
 mod deliveries;
 mod ends;
 mod libraries;
+mod listing;
 mod new_cluster;
 mod order;
 pub mod process;

@@ -30,6 +30,11 @@ pub struct Stream {
 impl Stream {
     /// Opens a stream, and reads the greeting. The error is the status and the body of a refusal.
     pub async fn try_open(api: &str, key: Option<&str>) -> Result<Self, (u16, String)> {
+        Self::try_open_as(api, key, None).await
+    }
+
+    /// Like [`Self::try_open`], with a value for the header `Switchboard-Server`.
+    pub async fn try_open_as(api: &str, key: Option<&str>, description: Option<&str>) -> Result<Self, (u16, String)> {
         let address = api.trim_start_matches("http://");
         let mut request = format!("ws://{address}/v1/sessions:stream")
             .into_client_request()
@@ -38,6 +43,9 @@ impl Stream {
             request
                 .headers_mut()
                 .insert("authorization", format!("Bearer {key}").parse().unwrap());
+        }
+        if let Some(description) = description {
+            request.headers_mut().insert("switchboard-server", description.parse().unwrap());
         }
         let socket = match in_time(
             "an upgrade",
@@ -282,6 +290,13 @@ impl Stream {
             .send(Message::text(ack.to_string()))
             .await
             .is_ok()
+    }
+
+    /// Closes the stream with a close frame.
+    pub async fn close(mut self) {
+        // The carrier may have closed it first.
+        let _ = self.socket.close(None).await;
+        self.closed().await;
     }
 
     /// Reads up to the close frame, and returns its code.

@@ -122,6 +122,7 @@ impl Visit<'_> {
                 "/topics",
                 json!([{ "topic": "live://1", "connections": 1 }]),
             ),
+            ("/v1/servers", "/servers", json!([])),
             ("/v1/stats", "/connections", json!(1)),
             ("/v1/stats", "/users", json!(1)),
             ("/v1/stats", "/topics", json!(1)),

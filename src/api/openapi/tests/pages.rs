@@ -245,6 +245,7 @@ const FIELDS: &[Fields] = &[
     all(HTTP_API, "Stored messages", "Field", &["MessagePage"]),
     some(HTTP_API, "Gateways", "Field", &["Gateway", "Gateways"]),
     all(HTTP_API, "Draining", "Field", &["DrainBody"]),
+    some(HTTP_API, "Servers", "Field", &["ServerList"]),
     some(HTTP_API, "Cluster", "Field", &["Cluster", "Member"]),
     all(APPS, "Fields", "Field", &["AppBody"]),
     all(APPS, "Fields", "Webhook field", &["AppWebhookBody"]),

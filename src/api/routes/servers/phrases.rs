@@ -1,0 +1,50 @@
+//! Parts of the sentences in findings.
+
+use std::collections::BTreeSet;
+
+use super::groups::{Group, UNNAMED};
+
+/// Most names that a sentence lists.
+const NAMES_MAX: usize = 3;
+
+/// Number with its noun, such as `4 servers`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
+/// Distinct names, such as `a, b, c and 7 more`.
+pub(super) fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
+    match names.split_at_checked(NAMES_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Time up to now, rounded up, such as `the last 2 minutes`.
+pub(super) fn last(ms: u64) -> String {
+    match ms.div_ceil(60_000) {
+        0 | 1 => "the last minute".to_owned(),
+        minutes => format!("the last {minutes} minutes"),
+    }
+}
+
+/// Words that follow "servers", such as ` of chat in the app shop`.
+pub(super) fn of_group(group: &Group<'_>) -> String {
+    let name = match &*group.name {
+        UNNAMED => String::new(),
+        name => format!(" of {name}"),
+    };
+    match &group.app {
+        Some(app) => format!("{name} in the app {app}"),
+        None => name,
+    }
+}
+
+/// Subject with the form of a verb that fits it, such as `4 servers of chat are`.
+pub(super) fn servers(count: usize, group: &Group<'_>, [one, many]: [&str; 2]) -> String {
+    let verb = if count == 1 { one } else { many };
+    let servers = counted(count as u64, "server");
+    format!("{servers}{} {verb}", of_group(group))
+}
