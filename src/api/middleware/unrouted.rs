@@ -1,21 +1,80 @@
 //! Answers to requests for which there is no route.
 
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::http::ErrorCode;
 
-use crate::Error;
 use crate::route::{PathRoutes, RouteTable};
 use crate::rule::is_goim_path;
+use crate::{Api, Error};
 
-pub(crate) fn no_path(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
+/// Paths at which clients connect to a gateway.
+const CLIENT_PATHS: [&str; 2] = ["/ws", "/sse"];
+
+/// Maximum number of URLs for clients that an answer names.
+const URLS_MAX: usize = 3;
+
+/// Limit for the log lines about clients at the API.
+static CLIENT_WARNINGS: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
+
+pub(crate) fn no_path(api: &Api, table: &RouteTable, parts: &Parts) -> Response {
+    let Parts { method, uri, .. } = parts;
     if is_goim_path(uri.path()) {
         return as_goim(table, method, uri);
     }
 
-    let why = format!("there is no route {}", uri.path());
+    let mut why = format!("there is no route {}", uri.path());
+    if is_from_client(parts) {
+        let hint = hint_for_clients(api);
+        // Browsers and most WebSocket libraries hide the body of a refusal.
+        if CLIENT_WARNINGS.is_due() {
+            tracing::warn!("a client has tried the wrong port: {hint}");
+        }
+        why = format!("{why}; {hint}");
+    } else if table.at(&format!("/v1{}", uri.path())).is_some() {
+        why.push_str("; the paths of the API begin with /v1");
+    }
     Error::new(ErrorCode::NotFound, why).into_response()
+}
+
+/// Whether a request asks for a WebSocket at the path of the console's page.
+pub(crate) fn is_socket_at_console(request: &Request) -> bool {
+    request.uri().path() == "/" && is_socket(request.headers())
+}
+
+fn is_socket(headers: &HeaderMap) -> bool {
+    headers.contains_key(header::SEC_WEBSOCKET_KEY)
+}
+
+fn is_from_client(parts: &Parts) -> bool {
+    let path = parts.uri.path();
+    CLIENT_PATHS.contains(&path) || (is_socket(&parts.headers) && !path.contains("/v1/"))
+}
+
+fn hint_for_clients(api: &Api) -> String {
+    let hint = "this is the port of the API (--listen-api), and clients connect to a gateway's port of --listen-clients";
+
+    // The caller has shown no key, so the URLs of users' own servers are left out.
+    let sessions = api.backend.view().sessions().value;
+    let urls: BTreeSet<&str> = sessions
+        .iter()
+        .map(|live| &live.session.addresses)
+        .filter(|addresses| addresses.peer.is_some())
+        .filter_map(|addresses| addresses.url.as_deref())
+        .take(URLS_MAX)
+        .collect();
+
+    if urls.is_empty() {
+        hint.to_owned()
+    } else {
+        format!("{hint}: {}", Vec::from_iter(urls).join(", "))
+    }
 }
 
 pub(crate) fn no_method(

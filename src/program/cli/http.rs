@@ -14,7 +14,7 @@ pub(super) use switchboard_client::apis::{encoded, query};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::{
-    Client, ClientError, Response, ResponseStream, without_password,
+    Client, ClientError, Response, ResponseStream, check_port, without_password,
 };
 use switchboard_wire::http::{APP_HEADER, Member};
 
@@ -162,8 +162,8 @@ impl ApiClient {
             let answer = self
                 .client
                 .request(Method::GET, &url, self.headers(api), Bytes::new(), within)
-                .await;
-            answer.map(|answer| Answer::new(api, answer))
+                .await?;
+            of_api(api, answer).map(|answer| Answer::new(api, answer))
         };
         self.first_answer(attempt).await
     }
@@ -207,7 +207,7 @@ impl ApiClient {
 
             let url = format!("{api}{path}");
             let answer = self.client.request(method, &url, headers, body, within);
-            match answer.await {
+            match answer.await.and_then(|answer| of_api(api, answer)) {
                 Err(error) if error.not_sent() => ControlFlow::Continue(error),
                 answer => ControlFlow::Break(answer.map(|answer| Answer::new(api, answer))),
             }
@@ -267,8 +267,10 @@ impl ApiClient {
             let url = format!("{api}{path}");
             let stream = self
                 .client
-                .stream(&url, headers, within, IDLE_TIMEOUT + margin);
-            Ok((api, stream.await?))
+                .stream(&url, headers, within, IDLE_TIMEOUT + margin)
+                .await?;
+            check_port(api, &stream.headers)?;
+            Ok((api, stream))
         };
         self.first_answer(attempt).await
     }
@@ -326,6 +328,7 @@ impl ApiClient {
             .find(|error| self.exit_of(error) == Exit::Timeout);
         let exit = self.exit_of(timeout.unwrap_or(last));
         let advice = match exit {
+            _ if matches!(last, ClientError::WrongPort { .. }) => "correct the port in --api",
             Exit::Timeout => "give it more time with --timeout, or name another API with --api",
             _ => "name a running cluster with --api, or start one with `switchboard dev`",
         };
@@ -357,6 +360,7 @@ impl ApiClient {
                 self.timeout.unwrap_or(within),
             )
             .await
+            .and_then(|answer| of_api(api, answer))
     }
 
     /// Sends a `GET` to a directory node. If the address that the node announces does not work from
@@ -399,15 +403,29 @@ impl ApiClient {
     ) -> Result<ResponseStream, ClientError> {
         let url = format!("{}{path}", self.url(api));
         let within = self.timeout.unwrap_or(within);
-        self.client
+        let stream = self
+            .client
             .stream(&url, self.headers(api), within, IDLE_TIMEOUT)
-            .await
+            .await?;
+        check_port(api, &stream.headers)?;
+        Ok(stream)
     }
+}
+
+/// Refuses the answer of another listener, whose 404 would pass for that of an offline user.
+fn of_api(api: &str, answer: Response) -> Result<Response, ClientError> {
+    check_port(api, &answer.headers)?;
+    Ok(answer)
 }
 
 /// Text of an error, with the remedy. The error itself names the address.
 pub(super) async fn explain(error: &ClientError) -> String {
     match error {
+        ClientError::Url { url, .. } if url.starts_with("ws") => {
+            format!(
+                "--api: {error}: this URL is for clients, and the API has the port of --listen-api"
+            )
+        }
         ClientError::Url { .. } => format!("--api: {error}"),
         ClientError::Connect { address, .. } if net::is_loopback(address).await.is_err() => {
             format!("{error}: no host has this name, so correct it")
@@ -421,6 +439,8 @@ pub(super) async fn explain(error: &ClientError) -> String {
         ClientError::Broken { .. } => {
             format!("{error}: if this goes on, the port is not the one of --listen-api")
         }
-        ClientError::TooLarge { .. } | ClientError::Forbidden { .. } => error.to_string(),
+        ClientError::TooLarge { .. }
+        | ClientError::Forbidden { .. }
+        | ClientError::WrongPort { .. } => error.to_string(),
     }
 }

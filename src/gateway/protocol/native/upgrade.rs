@@ -1,15 +1,17 @@
 //! Routes of the clients listener, and the upgrade at `GET /ws`.
 
+use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Response, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use axum::routing::{any, get};
 use hyper_util::rt::TokioIo;
 use switchboard_runtime::net::LogThrottle;
+use switchboard_runtime::net::http::WRONG_PORT_HEADER;
 use switchboard_wire::client::SUBPROTOCOL;
 use switchboard_wire::http::ErrorCode;
 
@@ -46,9 +48,8 @@ pub(crate) fn router(native: Arc<Native>) -> Router {
 
     if driver.peers.settings.pusher_only {
         let why = "this gateway serves only Pusher clients, which connect at /app/{key}";
-        return health.fallback(async move || {
-            Refusal::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, why, "not_found").response()
-        });
+        return health
+            .fallback(move |headers: HeaderMap| ready(unknown_path(&native, &headers, why)));
     }
 
     let mut paths = vec![CLIENT_PATH.to_owned()];
@@ -75,19 +76,57 @@ pub(crate) fn router(native: Arc<Native>) -> Router {
         .merge(health)
 }
 
-async fn not_found(State(state): State<Arc<UpgradeState>>) -> Response<Body> {
+async fn not_found(State(state): State<Arc<UpgradeState>>, headers: HeaderMap) -> Response<Body> {
     let why = format!(
         "clients connect at {}, or at {} without WebSocket",
         state.paths.join(", "),
         event_source::PATH
     );
-    Refusal::new(
+    unknown_path(&state.native, &headers, &why)
+}
+
+/// Refuses a request for an unknown path, which may be meant for the API.
+fn unknown_path(native: &Native, headers: &HeaderMap, why: &str) -> Response<Body> {
+    // The ports of this machine are of no use to a caller behind a proxy.
+    let is_proxied = ["forwarded", "x-forwarded-for"]
+        .iter()
+        .any(|name| headers.contains_key(*name));
+    let port = if is_proxied { None } else { api_port(native) };
+    let port = port.map_or_else(
+        || String::from("another port"),
+        |port| format!("port {port}"),
+    );
+    let hint = format!(
+        "this is the port for clients (--listen-clients); the API and the console are at {port} (--listen-api)"
+    );
+
+    let why = format!("{why}; {hint}");
+    let refusal = Refusal::new(
         StatusCode::NOT_FOUND,
         ErrorCode::NotFound,
         &why,
         "not_found",
-    )
-    .response()
+    );
+    let mut response = refusal.response();
+    let hint = HeaderValue::try_from(hint).expect("the hint is visible ASCII");
+    response.headers_mut().insert(WRONG_PORT_HEADER, hint);
+    response
+}
+
+/// Port of this gateway's API.
+fn api_port(native: &Native) -> Option<u16> {
+    let settings = &native.driver.peers.settings;
+    let port_of = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
+    if let Some(port @ 1..) = port_of(&settings.listen_api) {
+        return Some(port);
+    }
+
+    // The session has the port that the system has chosen.
+    let sessions = native.backend.view().sessions().value;
+    let own = sessions
+        .iter()
+        .find(|live| *live.session.gateway == *settings.id)?;
+    port_of(own.session.addresses.api.as_deref()?)
 }
 
 /// Serves event streams. `--client-path` may have made their path one of WebSockets, too.

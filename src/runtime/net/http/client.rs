@@ -116,6 +116,15 @@ pub enum ClientError {
         /// Reason.
         why: String,
     },
+    /// A listener of Switchboard other than its API has refused the request. Only callers of the
+    /// API look for this, with [`check_port`](super::check_port).
+    #[error("{url} says: {hint}")]
+    WrongPort {
+        /// URL of the listener, without its secrets.
+        url: String,
+        /// Sentence that names the right port.
+        hint: String,
+    },
     /// No answer arrived in time. The server may have carried out the request.
     #[error("no answer from {address} within {within:?}")]
     Timeout {
@@ -148,7 +157,10 @@ impl ClientError {
     pub fn not_sent(&self) -> bool {
         matches!(
             self,
-            Self::Url { .. } | Self::Forbidden { .. } | Self::Connect { .. }
+            Self::Url { .. }
+                | Self::Forbidden { .. }
+                | Self::Connect { .. }
+                | Self::WrongPort { .. }
         )
     }
 }

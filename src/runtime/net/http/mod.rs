@@ -22,6 +22,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod wrong_port;
 
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
@@ -37,3 +38,4 @@ pub use serve::{ListenerInfo, LongTargets, Responder, ServeLimits, serve, serve_
 pub use socket::Socket;
 pub use takeover::taking_over;
 pub use tls::{Authorities, AuthoritiesError, connect_encrypted, connect_unverified};
+pub use wrong_port::{WRONG_PORT_HEADER, answer_at_peer_port, check_port};

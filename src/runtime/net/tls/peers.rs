@@ -480,6 +480,9 @@ fn explain(error: io::Error) -> io::Error {
         Some(Error::AlertReceived(alert)) => refused(format!(
             "it does not accept the certificate of this process ({alert:?})"
         )),
+        Some(invalid @ Error::InvalidMessage(_)) => refused(format!(
+            "the TLS handshake failed: {invalid}; processes reach each other at the address of --listen-peer"
+        )),
         Some(other) => refused(format!("the TLS handshake failed: {other}")),
         None => error,
     }
