@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use switchboard_directory::scope;
 
 pub use self::push::{DROPPED_EVENT, PushHead, PushTail, call_frame, push_frame};
 pub(crate) use self::push::{TailFields, tagged_tails};
@@ -14,6 +15,16 @@ pub use super::raw_value::RawValueEq;
 
 /// WebSocket subprotocol, used also for clients that request none.
 pub const SUBPROTOCOL: &str = "switchboard.v1";
+
+/// Warning about the first of these topics that looks like a pattern. Tokens, keys and rules have
+/// patterns, but in a subscription or a push `*` is an ordinary character.
+pub fn pattern_warning(topics: &[impl AsRef<str>]) -> Option<String> {
+    let topic = topics.iter().find(|topic| topic.as_ref().contains('*'))?;
+    Some(format!(
+        "the topic `{}` is a plain name, not a pattern: `*` matches no other topic, so name each topic in full",
+        scope::bare(topic.as_ref())
+    ))
+}
 
 /// Frame from the server. Pushes are assembled from parts that many connections share, see
 /// [`push_frame`].

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use switchboard_wire::client::pattern_warning;
 
 use super::{CommandError, Exit};
 
@@ -89,4 +90,11 @@ pub(super) fn facts<const N: usize>(rows: [(&str, String); N]) -> Result<(), Com
     table.load_style(NOTHING);
     table.add_rows(rows.map(|(name, value)| [name.to_owned(), visible(&value).into_owned()]));
     line(table.trim_fmt().as_bytes())
+}
+
+/// Writes a warning to stderr if one of these topics looks like a pattern.
+pub(super) fn warn_of_patterns(topics: &[impl AsRef<str>]) {
+    if let Some(warning) = pattern_warning(topics) {
+        note(&format!("switchboard: warning: {warning}"));
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::Either;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_runtime::random;
-use switchboard_wire::client::ServerFrame;
+use switchboard_wire::client::{ServerFrame, pattern_warning};
 use switchboard_wire::close::CloseCode;
 
 use super::answers::AnswerFrame;
@@ -43,6 +43,8 @@ struct NativeClient<'a> {
     /// Whether the client came with a resume token.
     is_returning: bool,
     wants_topic_events: bool,
+    /// Whether one of the first topics looks like a pattern.
+    has_star_topic: bool,
     /// Whether the client has asked for stored messages. Others never pay for a look at cursors.
     has_streams: bool,
     /// Whether a heartbeat has passed since the last look for new rules.
@@ -68,6 +70,7 @@ pub(super) fn serve(
             resumed: None,
             is_returning: false,
             wants_topic_events: false,
+            has_star_topic: false,
             has_streams: false,
             are_rules_due: false,
             checks: Checks::default(),
@@ -180,6 +183,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             recovery::begin(&driver.peers.streams, &handle, request, &topics, &past, id).await;
         }
 
+        self.has_star_topic = subscribe::warn_of_patterns(&topics).is_some();
         Ok((handle, topics))
     }
 
@@ -208,7 +212,13 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             self.publisher = None;
         }
 
-        frames.text(&json_frames::announce(peers, handle, notice, continuity));
+        let mut frame = json_frames::announce(peers, handle, notice, continuity);
+        if self.has_star_topic && notice.is_welcome() {
+            let topics = peers.table.subscriptions().of_connection(handle.serial());
+            frame = json_frames::with_warning(frame, pattern_warning(&topics));
+        }
+        frames.text(&frame);
+
         if T::READS_LABELS && notice.is_welcome() {
             let token = resume::token_for(peers, handle).unwrap_or_default();
             frames.label(FrameLabel::Token(token.into()));
@@ -523,11 +533,17 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
         }
     }
 
+    let warning = subscribe::warn_of_patterns(match &reply {
+        Reply::Notice(Notice::Topics(changes)) if changes.begins => &changes.topics,
+        other => other.topics(),
+    });
+
     let frame = match reply {
         Reply::Subscribed(re, revision, _) => answer_frame(re, Ok(revision)),
         Reply::Refusal(re, why) => answer_frame(re, Err(why)),
         Reply::Notice(Notice::Topics(changes)) if wants_topic_events => {
-            return frames.text(&json_frames::topic_changes(&changes));
+            let frame = json_frames::topic_changes(&changes);
+            return frames.text(&json_frames::with_warning(frame, warning));
         }
         Reply::Notice(Notice::Frame(text)) => return frames.text(&text),
         Reply::Notice(Notice::Presence(state)) => return frames.text(state.text()),
@@ -547,6 +563,6 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
     };
 
     if let Some(frame) = frame {
-        frames.text(&frame.to_json());
+        frames.text(&json_frames::with_warning(frame.to_json(), warning));
     }
 }

@@ -116,6 +116,14 @@ pub(crate) fn announce(
     .expect("every frame has a JSON form")
 }
 
+/// Adds the field `warning` to an encoded frame.
+pub(super) fn with_warning(frame: String, warning: Option<String>) -> String {
+    match (frame.strip_suffix('}'), warning) {
+        (Some(fields), Some(warning)) => format!(r#"{fields},"warning":{}}}"#, json!(warning)),
+        _ => frame,
+    }
+}
+
 /// Encodes the frame about subscriptions that a service has begun or ended.
 pub(super) fn topic_changes(TopicChanges { begins, topics }: &TopicChanges) -> String {
     let topics: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();

@@ -6,12 +6,13 @@
 //! topic, even if other processes still send its messages to this gateway.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde_json::value::RawValue;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
-use switchboard_wire::client::ServerFrame;
+use switchboard_runtime::net::LogThrottle;
+use switchboard_wire::client::{ServerFrame, pattern_warning};
 use switchboard_wire::peer::TopicDecision;
 
 use super::requests::SubscriptionRequest;
@@ -26,6 +27,9 @@ use crate::recovery::resume::ResumableClient;
 use crate::session::requests::submit;
 use crate::session::subscription::{Requester, UnconfirmedSubscription};
 use crate::upstream::AdmissionErrorKind;
+
+/// Limit for the log lines about topics that look like patterns.
+static PATTERN_WARNINGS: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
 
 /// Handles a request of a client. Returns `None` if the answer follows later.
 pub(crate) async fn take(
@@ -272,6 +276,16 @@ fn names(handle: &Handle, topics: Vec<String>) -> Result<Vec<Arc<str>>, Subscrip
     names.sort_unstable();
     names.dedup();
     Ok(names)
+}
+
+/// Warning for a client whose new topics look like patterns. The log has it, too, because not every
+/// subscription gets an answer, and not every client shows one.
+pub(super) fn warn_of_patterns(topics: &[Arc<str>]) -> Option<String> {
+    let warning = pattern_warning(topics)?;
+    if PATTERN_WARNINGS.is_due() {
+        tracing::warn!(?warning, "a client has subscribed to a topic with a star");
+    }
+    Some(warning)
 }
 
 /// Error message for an invalid topic name.
