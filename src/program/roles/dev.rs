@@ -58,9 +58,7 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     }
 
     let settings = args.gateways().await?;
-    for shortage in shortages_of_dev(settings.clone()) {
-        tracing::info!("{shortage}");
-    }
+    let shortages = shortages_of_dev(settings.clone());
 
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
@@ -84,12 +82,13 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
         secrets_dir.as_deref(),
         authenticates_clients,
     )?;
+    let shown = CancellationToken::new();
     let (nodes, node_supervisors) = tokio::select! {
-        started = start(nodes) => started?,
+        started = start(nodes, &shown) => started?,
         // Only an existing log takes long to open. The dropped start kills its processes.
         () = shutdown.stop.cancelled(), if args.data_dir.is_some() => return Ok(()),
     };
-    let (gateways, gateway_supervisors) = start(gateways).await?;
+    let (gateways, gateway_supervisors) = start(gateways, &shown).await?;
     let cluster = Cluster::new(nodes, gateways);
 
     let page = playground::bind(args.ports).await?;
@@ -112,12 +111,14 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     let addresses = Addresses::new(&cluster, offer, app::first(&apps));
     let commands = addresses.commands(credentials.as_ref(), who)?;
 
-    let mut shown = false;
     let print = move |ready| {
-        if !shown {
-            shown = true;
+        if !shown.is_cancelled() {
             addresses.show(args.data_dir.as_deref(), args.secure);
             print_line(&commands);
+            for shortage in &shortages {
+                tracing::info!("{shortage}");
+            }
+            shown.cancel();
         }
         addresses.print(ready);
     };
@@ -167,11 +168,13 @@ fn specs(
         .map(|i| ports.reserve(7200 + i))
         .collect::<Result<Vec<_>, _>>()?;
     let credentials = credentials.map(Path::to_owned);
+    let log_filter = std::env::var("SWITCHBOARD_LOG").unwrap_or_default();
     let spec = |addresses, node| ProcessSpec {
         addresses,
         directory: directory.clone(),
         credentials: credentials.clone(),
         node,
+        starts_quietly: log_filter.trim().is_empty(),
     };
 
     let mut nodes = Vec::new();
@@ -209,8 +212,10 @@ fn specs(
 /// Starts the processes, and waits until all listen.
 async fn start(
     specs: Vec<ProcessSpec>,
+    shown: &CancellationToken,
 ) -> Result<(Vec<ProcessHandle>, Vec<Supervisor>), CommandError> {
-    let started = try_join_all(specs.into_iter().map(supervisor::start)).await?;
+    let start_one = |spec| supervisor::start(spec, shown.clone());
+    let started = try_join_all(specs.into_iter().map(start_one)).await?;
     Ok(started.into_iter().unzip())
 }
 

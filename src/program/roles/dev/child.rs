@@ -6,10 +6,11 @@
 
 use std::os::fd::AsFd;
 
+use switchboard_api::telemetry;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 
-use super::protocol::{ProcessSpec, Report, STOP};
+use super::protocol::{LOG, ProcessSpec, Report, STOP};
 use super::{gateway_process, node_process};
 use crate::cli::CommandError;
 use crate::config::DevArgs;
@@ -18,6 +19,8 @@ use crate::shutdown::Shutdown;
 
 /// Runs the node or gateway until the parent stops it or has ended.
 pub(super) async fn run(args: &DevArgs, spec: ProcessSpec) {
+    telemetry::set_quiet(spec.starts_quietly);
+
     let shutdown = Shutdown::default();
     let serve = async {
         match spec.node.clone() {
@@ -44,10 +47,10 @@ async fn read_parent_requests(shutdown: &Shutdown) -> Result<(), CommandError> {
     let mut requests = pipe::Receiver::from_owned_fd(stdin).map_err(failed)?;
 
     while let Ok(request) = requests.read_u8().await {
-        if request == STOP {
-            shutdown.stop.cancel();
-        } else {
-            shutdown.kill.cancel();
+        match request {
+            LOG => telemetry::set_quiet(false),
+            STOP => shutdown.stop.cancel(),
+            _ => shutdown.kill.cancel(),
         }
     }
     Ok(())

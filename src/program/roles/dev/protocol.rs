@@ -19,6 +19,9 @@ pub(super) const STOP: u8 = b's';
 /// Byte on stdin that asks to end at once.
 pub(super) const CLOSE: u8 = b'c';
 
+/// Byte on stdin that ends the quiet start of a process.
+pub(super) const LOG: u8 = b'l';
+
 /// Settings of a process beyond those of the command line.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ProcessSpec {
@@ -29,6 +32,8 @@ pub(super) struct ProcessSpec {
     pub(super) credentials: Option<PathBuf>,
     /// Settings of a directory node; `None` for a gateway.
     pub(super) node: Option<NodeSpec>,
+    /// Whether the process logs only warnings and errors until it gets [`LOG`].
+    pub(super) starts_quietly: bool,
 }
 
 /// Settings that only a node has.

@@ -12,8 +12,9 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinError;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-use super::protocol::{CLOSE, Listeners, ProcessSpec, Report, SPEC_VARIABLE, STOP};
+use super::protocol::{CLOSE, LOG, Listeners, ProcessSpec, Report, SPEC_VARIABLE, STOP};
 use crate::cli::CommandError;
 use crate::roles::failed;
 use crate::shutdown::Shutdown;
@@ -229,10 +230,15 @@ pub(super) struct Supervisor {
     thaw_at: Option<Instant>,
     status: watch::Sender<ProcessStatus>,
     requests: mpsc::Receiver<ActionRequest>,
+    /// Signal that the cluster has printed its addresses.
+    shown: CancellationToken,
 }
 
 /// Starts a process, and waits until it listens.
-pub(super) async fn start(spec: ProcessSpec) -> Result<(ProcessHandle, Supervisor), CommandError> {
+pub(super) async fn start(
+    spec: ProcessSpec,
+    shown: CancellationToken,
+) -> Result<(ProcessHandle, Supervisor), CommandError> {
     let mut process = RunningProcess::spawn(&spec).map_err(failed)?;
     process.listening().await.map_err(failed)?;
 
@@ -256,6 +262,7 @@ pub(super) async fn start(spec: ProcessSpec) -> Result<(ProcessHandle, Superviso
         thaw_at: None,
         status,
         requests: request_receiver,
+        shown,
     };
     Ok((handle, supervisor))
 }
@@ -291,11 +298,21 @@ impl Supervisor {
                 () = shutdown.stop.cancelled() => return self.end(&shutdown).await,
                 report = report => self.on_report(report).await?,
                 () = thaw => self.thaw(),
+                () = self.shown.cancelled(), if self.spec.starts_quietly => self.begin_log().await,
                 Some(ActionRequest { action, answer }) = self.requests.recv() => {
                     // The page may be gone.
                     let _ = answer.send(self.act(action).await);
                 }
             }
+        }
+    }
+
+    /// Ends the quiet start, also for the processes that replace this one.
+    async fn begin_log(&mut self) {
+        self.spec.starts_quietly = false;
+        if let Some(process) = &mut self.process {
+            // A process that can't read the request has ended.
+            let _ = process.requests.write_all(&[LOG]).await;
         }
     }
 
