@@ -250,7 +250,7 @@ impl FromStr for Selector {
 
         match (kind.to_ascii_lowercase().as_str(), name) {
             ("key", None) => Ok(Self::Key),
-            ("key", Some("integer")) => Ok(Self::IntegerKey),
+            ("key", Some(form)) if form.eq_ignore_ascii_case("integer") => Ok(Self::IntegerKey),
             ("header", Some(name)) if !name.is_empty() => Ok(Self::Header(name.to_owned())),
             ("field", Some(path)) if !path.is_empty() => Ok(Self::Field(path.to_owned())),
             ("channel", None) => Ok(Self::Channel(String::new(), String::new())),

@@ -141,7 +141,8 @@ impl FromStr for ReplicaMode {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match (text, text.strip_prefix("lru:").map(str::parse)) {
+        let text = text.to_ascii_lowercase();
+        match (text.as_str(), text.strip_prefix("lru:").map(str::parse)) {
             ("full", _) => Ok(Self::Full),
             (_, Some(Ok(users))) if users > 0 => Ok(Self::Lru(users)),
             _ => Err(String::from(
@@ -502,9 +503,7 @@ mod tests {
             [ReplicaMode::Full, ReplicaMode::Lru(9)].map(|mode| mode.to_string()),
             ["full", "lru:9"]
         );
-        for bad in [
-            "", "lru", "lru:", "lru:0", "lru:-1", "lru:x", "Full", "half",
-        ] {
+        for bad in ["", "lru", "lru:", "lru:0", "lru:-1", "lru:x", "half"] {
             assert!(bad.parse::<ReplicaMode>().is_err(), "{bad}");
         }
     }

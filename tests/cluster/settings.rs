@@ -255,3 +255,57 @@ async fn the_next_flag_never_becomes_a_secret() {
         "as one word it is meant"
     );
 }
+
+/// Exit code and output of `config check` for a gateway with this file.
+async fn checked_file(text: &str) -> (i32, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    let config = ("SWITCHBOARD_CONFIG", file.path().to_str().unwrap());
+    checked(&["gateway"], &[&GATEWAY[..], &[config]].concat()).await
+}
+
+#[tokio::test]
+async fn values_may_have_capitals_and_the_blanks_of_a_web_page() {
+    for (table, key, value) in [
+        ("", "log_format", "JSON"),
+        ("[gateway]", "policy", "Newest-Wins"),
+        ("[gateway]", "per", "Device\u{200b}"),
+        ("[gateway]", "replica", "LRU:100"),
+        ("[gateway]", "lease", "30\u{a0}S"),
+        ("[gateway]", "resume_bytes_max", "1\u{202f}mib"),
+    ] {
+        let flag = format!("--{}={value}", key.replace('_', "-"));
+        let variable = format!("SWITCHBOARD_{}", key.to_uppercase());
+        let file = format!("{table}\u{200b}\n\u{3000}{key}\u{a0}=\u{a0}\"{value}\"\u{a0}# it's");
+
+        for (code, said) in [
+            checked(&["gateway", &flag], &GATEWAY).await,
+            checked(
+                &["gateway"],
+                &[&GATEWAY[..], &[(&*variable, value)]].concat(),
+            )
+            .await,
+            checked_file(&file).await,
+            checked(&["standalone", "--data-dir=absent", &flag], &[]).await,
+        ] {
+            assert_eq!(code, 0, "{key}: {said}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_slip_in_the_file_gets_its_remedy() {
+    for (text, remedy) in [
+        (
+            "[gateway]\nlease = “3s”",
+            "line 2 has a curly quotation mark",
+        ),
+        ("[gateway]\nLEASE = '3s'", "lower case"),
+        ("[gateway]\nlog_format = 'json'", "above the first table"),
+        ("lease = '3s'", "[gateway]"),
+        ("api = 'a:1'", "it belongs in [client]"),
+    ] {
+        let (code, said) = checked_file(text).await;
+        assert!(code == 2 && said.contains(remedy), "{text}: {said}");
+    }
+}

@@ -70,7 +70,7 @@ impl Minter {
         };
         let asked = match algorithm {
             Some(name) => vec![
-                algorithm_named(name)
+                algorithm_in_any_case(name)
                     .ok_or_else(|| MintError::UnknownAlgorithm(name.to_owned()))?,
             ],
             None => possible.to_vec(),
@@ -118,4 +118,12 @@ impl Minter {
 /// Encodes the header or the claims of a token.
 fn part(content: &impl Serialize) -> String {
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(content).expect("headers and claims are plain data"))
+}
+
+/// Algorithm by a name that a person has typed. The header of a token needs the exact name.
+fn algorithm_in_any_case(name: &str) -> Option<Algorithm> {
+    match name.to_ascii_uppercase().as_str() {
+        "EDDSA" | "ED25519" => Some(Algorithm::EdDSA),
+        upper => algorithm_named(upper),
+    }
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use switchboard_runtime::clock;
 
+use crate::config::units::time_in_any_case;
+
 /// Parses a duration with its unit.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
@@ -13,8 +15,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         ));
     }
 
-    let parsed = humantime::parse_duration(text);
-    parsed.map_err(|error| {
+    time_in_any_case(text).map_err(|error| {
         format!("{error}; give numbers with units, such as 90s, 10m, 1h 30m or 7d")
     })
 }

@@ -6,6 +6,7 @@
 
 use switchboard_runtime::net::{check_reachable, check_reachable_url, split_address, with_port};
 
+use super::blanks::is_blank;
 use super::{ConfigError, DirectoryArgs, GatewayArgs};
 
 /// Protocol of an address.
@@ -187,8 +188,8 @@ fn split_scheme(text: &str) -> Option<(String, &str)> {
 
 /// Removes white space around a text, and slashes at its end.
 fn trimmed(text: &str) -> &str {
-    text.trim_start()
-        .trim_end_matches(|c: char| c == '/' || c.is_whitespace())
+    text.trim_start_matches(is_blank)
+        .trim_end_matches(|c: char| c == '/' || is_blank(c))
 }
 
 #[cfg(test)]

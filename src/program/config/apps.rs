@@ -11,6 +11,7 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::read_text;
 
 use super::ConfigError;
+use super::blanks::plain_between_tokens;
 
 /// Reads the file of `--apps-file`, if there is one.
 pub(super) fn read(path: Option<&Path>) -> Result<ConfiguredApps, ConfigError> {
@@ -26,7 +27,7 @@ pub(super) fn read(path: Option<&Path>) -> Result<ConfiguredApps, ConfigError> {
 }
 
 fn parse(text: &str, read_ms: u64) -> Result<Apps, String> {
-    let entries = entries(document(text)?)?;
+    let entries = entries(document(&plain_between_tokens(text))?)?;
     if entries.len() > APPS_MAX {
         return Err(format!("{} apps; at most {APPS_MAX}", entries.len()));
     }

@@ -22,9 +22,16 @@ use super::upstream::UpstreamArgs;
 /// Maximum nodes or gateways of a development cluster: the fixed ports have one digit for them.
 const MEMBERS_MAX: u16 = 9;
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard dev
+  switchboard dev --ports auto --directories 1 --gateways 1
+  switchboard dev --secure --data-dir data"#;
+
 /// Run a whole cluster on loopback addresses, with real Raft, sockets and disk writes, and a page
 /// that shows how it survives failures
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct DevArgs {
     /// Number of directory nodes
     #[arg(

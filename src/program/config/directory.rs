@@ -35,8 +35,15 @@ const AUDIT_KEEP_RANGE: RangeInclusive<Duration> =
 const WEBHOOK_DEAD_AFTER_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard directory --config directory.toml    # a file from `switchboard init`
+  switchboard directory --id 1 --peers 1=127.0.0.1:7201 --data-dir data \
+    --listen-api 127.0.0.1:7101 --listen-peer 127.0.0.1:7201"#;
+
 /// Run a directory node: a member of the Raft group that holds the map of connections
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct DirectoryArgs {
     /// Number of this node in its group, from 1. Never reuse a number with another data directory.
     /// With --nodes, the default is the number in the data directory, or a new one

@@ -9,8 +9,9 @@ use clap::{Arg, Command};
 use switchboard_runtime::net::{TextFileError, read_text};
 use toml::{Table, Value};
 
+use super::blanks::plain_between_tokens;
 use super::environment::Environment;
-use super::raw::{cleaned, is_switch, switch, unquoted};
+use super::raw::{cleaned, is_free_text, is_switch, switch, unquoted};
 
 /// Reason why a configuration file is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -79,11 +80,10 @@ pub(super) fn apply_text(
     path: &Path,
     text: &str,
 ) -> Result<(Command, FileFlags), FileError> {
-    let syntax = |error| FileError::Syntax {
-        path: path.to_owned(),
-        error: Box::new(error),
-    };
-    let file: Table = text.parse().map_err(syntax)?;
+    let text = plain_between_tokens(text);
+    let file: Table = text
+        .parse()
+        .map_err(|error| syntax_error(path, &text, error))?;
     let wrong = |why| FileError::Setting {
         path: path.to_owned(),
         why,
@@ -135,6 +135,23 @@ pub(super) fn apply_text(
     Ok((command, set))
 }
 
+/// Error about the syntax. The parser's own message about a curly quotation mark is misleading.
+fn syntax_error(path: &Path, text: &str, error: toml::de::Error) -> FileError {
+    let path = path.to_owned();
+    let position = error.span().map_or(0, |span| span.start);
+
+    if let Some((before, after)) = text.split_at_checked(position)
+        && after.starts_with(|c| matches!(c, '\u{2018}'..='\u{201f}' | '«' | '»'))
+    {
+        let line = before.matches('\n').count() + 1;
+        let why = format!("line {line} has a curly quotation mark; write a straight one: \"");
+        return FileError::Setting { path, why };
+    }
+
+    let error = Box::new(error);
+    FileError::Syntax { path, error }
+}
+
 /// Verbs that run a process of the cluster.
 pub const ROLES: [&str; 4] = ["directory", "gateway", "standalone", "dev"];
 
@@ -166,19 +183,47 @@ fn defaults(
                 .find_map(|verb| flag_at_any_depth(verb, &flag))
         };
         let Some(arg) = known else {
+            let advice = advice_on_key(command, &flag);
             return Err(format!(
-                "it has a key `{key}`, but there is no flag --{flag} where it stands"
+                "it has a key `{key}`, but there is no flag --{flag} where it stands; {advice}"
             ));
         };
 
         let text = text_of(arg, value)
             .ok_or_else(|| format!("{key} can't be {value}; {}", expected(arg)))?;
         // Templates produce empty keys for missing values.
-        if !cleaned(arg, &text).is_empty() {
-            defaults.push(FlagDefault { flag, value: text });
+        let clean = cleaned(arg, &text);
+        if !clean.is_empty() {
+            let value = if is_free_text(arg) { text } else { clean };
+            defaults.push(FlagDefault { flag, value });
         }
     }
     Ok(defaults)
+}
+
+/// Remedy for a key whose table has no such flag.
+fn advice_on_key(command: &Command, flag: &str) -> String {
+    if flag.contains(char::is_uppercase) {
+        return String::from("keys are in lower case, and have no prefix SWITCHBOARD_");
+    }
+    if own_flag(command, flag).is_some() {
+        return String::from("move it above the first table");
+    }
+
+    let mut verbs = command
+        .get_subcommands()
+        .filter(|verb| flag_at_any_depth(verb, flag).is_some())
+        .map(Command::get_name)
+        .peekable();
+    if verbs.peek().is_none() {
+        return String::from("`switchboard config print` without the file lists the keys");
+    }
+
+    let mut tables: Vec<&str> = verbs.filter(|verb| ROLES.contains(verb)).collect();
+    if tables.is_empty() {
+        tables.push(CLIENT);
+    }
+    format!("it belongs in [{}]", tables.join("] or ["))
 }
 
 fn own_flag<'a>(verb: &'a Command, flag: &str) -> Option<&'a Arg> {

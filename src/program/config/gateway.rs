@@ -20,8 +20,15 @@ use super::units::{duration, time_text};
 use super::upstream::UpstreamArgs;
 use super::{CLIENTS, ConfigError, GOIM, addresses, check_advertised, check_loopback};
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard gateway --config gateway.toml    # a file from `switchboard init`
+  switchboard gateway --id gw-1 --directory 127.0.0.1:7201 --listen-clients 127.0.0.1:8001 \
+    --listen-api 127.0.0.1:8101 --listen-peer 127.0.0.1:8201"#;
+
 /// Run a gateway: it terminates client WebSockets and delivers pushes
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct GatewayArgs {
     /// Name of this gateway, unique in the cluster
     #[arg(long, value_name = "NAME", env = "SWITCHBOARD_ID")]

@@ -6,6 +6,7 @@ use std::path::Path;
 use switchboard_runtime::net::read_text;
 use toml::Table;
 
+use super::blanks::plain_between_tokens;
 use super::environment::Environment;
 use super::file::ROLES;
 use super::raw::unquoted;
@@ -20,7 +21,7 @@ pub fn own_apis(file: Option<&Path>, environment: Environment) -> Vec<String> {
     let variable = environment(OsStr::new("SWITCHBOARD_LISTEN_API"));
     apis(
         &variable.unwrap_or_default().to_string_lossy(),
-        &text.parse().unwrap_or_default(),
+        &plain_between_tokens(&text).parse().unwrap_or_default(),
     )
 }
 

@@ -40,8 +40,10 @@ pub enum PolicyArg {
     #[default]
     Multi,
     /// One connection, replaced by a newcomer
+    #[value(alias = "newest-wins")]
     NewestWins,
     /// One connection. Newcomers are refused
+    #[value(alias = "oldest-wins")]
     OldestWins,
 }
 

@@ -2,8 +2,11 @@
 //! blanks and line ends around them, or a superfluous comma.
 
 use std::any::TypeId;
+use std::path::PathBuf;
 
 use clap::Arg;
+
+use super::blanks;
 
 /// Quotation marks that a compose file, or the arguments of a container, leave around a value.
 const QUOTES: [char; 2] = ['"', '\''];
@@ -16,9 +19,15 @@ pub(super) fn is_switch(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<bool>()
 }
 
+/// Whether the setting is a name or a path, in which every character may be meant.
+pub(super) fn is_free_text(arg: &Arg) -> bool {
+    let parsed = arg.get_value_parser().type_id();
+    parsed == TypeId::of::<String>() || parsed == TypeId::of::<PathBuf>()
+}
+
 /// Parses the value of a switch.
 pub(super) fn switch(text: &str) -> Result<bool, String> {
-    match text.trim().to_ascii_lowercase().as_str() {
+    match blanks::plain(text).trim().to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
         _ => Err(String::from(
@@ -36,6 +45,9 @@ pub(super) fn cleaned(arg: &Arg, text: &str) -> String {
             text.to_owned()
         };
     }
+
+    let plain = blanks::plain(text);
+    let text = if is_free_text(arg) { text } else { &plain };
 
     if arg.get_value_delimiter().is_none() {
         let text = unquoted(text);

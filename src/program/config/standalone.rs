@@ -13,7 +13,7 @@ use switchboard_runtime::net::{check_reachable, split_address};
 use switchboard_runtime::secrets::random_text;
 
 use super::raw::is_switch;
-use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses};
+use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses, in_any_case};
 use crate::installation::{
     CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, is_data_dir, standalone_node_dir,
 };
@@ -52,7 +52,7 @@ const ABOUT: &str = "Run a durable, secured installation on one machine: a direc
 const EXAMPLES: &str = "Examples:
   switchboard standalone --data-dir data
   switchboard standalone --data-dir /data --listen-clients 0.0.0.0:8000 --listen-api 0.0.0.0:8100
-  switchboard standalone --data-dir data --tls-cert-file chain.pem --tls-key-file key.pem --policy newest_wins";
+  switchboard standalone --data-dir data --tls-cert-file chain.pem --tls-key-file key.pem";
 
 /// Values of the flags of `standalone`.
 #[derive(Debug, Clone)]
@@ -348,7 +348,7 @@ impl StandaloneArgs {
             }
         });
 
-        let parsed = command
+        let parsed = in_any_case(command)
             .try_get_matches_from(flags)
             .and_then(|matches| A::from_arg_matches(&matches));
         parsed.map_err(|error| ConfigError(error.to_string()))

@@ -3,17 +3,25 @@
 use std::time::Duration;
 
 use super::addresses::peer;
+use super::blanks;
 
 /// Parses a time with its unit, with or without a blank between them: `30 s`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
+    time_in_any_case(text)
         .map_err(|error| format!("{error}; a time needs a unit, such as 3s or 250ms"))
+}
+
+/// Parses a time whose units may be in capitals. The exact spelling comes first: `1M` is a month.
+pub(crate) fn time_in_any_case(text: &str) -> Result<Duration, humantime::DurationError> {
+    let text = blanks::plain(text);
+    humantime::parse_duration(&text).or_else(|_| humantime::parse_duration(&text.to_lowercase()))
 }
 
 /// Parses a size with its unit: `64MiB`, `1 GB`, or `64Mi` as in Kubernetes. The result is in
 /// bytes.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
     let hint = "a size needs a unit, such as 64MiB or 0B";
+    let text = blanks::plain(text);
     let text = text.trim();
     if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
         return Err(hint.to_owned());

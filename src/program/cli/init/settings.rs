@@ -7,6 +7,7 @@ use toml::Value;
 use toml::de::{DeTable, DeValue};
 
 use super::processes::{Process, Role};
+use crate::config::blanks::plain_between_tokens;
 use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET};
 
 /// Facts that the files of all processes share.
@@ -124,7 +125,8 @@ impl Template<'_> {
 
     /// Text of an existing file with the current list of nodes, and every other byte unchanged.
     pub(super) fn updated(&self, process: &Process, text: &str) -> Result<String, UpdateError> {
-        let file = DeTable::parse(text)?;
+        let plain = plain_between_tokens(text);
+        let file = DeTable::parse(&plain)?;
         let verb = process.role.verb();
         let list = process.role.list_key();
         let find = |key: &str| setting(file.get_ref(), verb, key);
