@@ -1,5 +1,9 @@
 //! The command line: parses verbs and settings, and runs the verb.
 
+mod examples;
+mod hints;
+mod slips;
+
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,7 +23,7 @@ use crate::cli::{
 use crate::config::{
     ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames,
     StandaloneArgs, Variables, apply_environment, apply_file, check_together, clean_arguments,
-    file_of, own_apis, print,
+    file_of, in_any_case, own_apis, print,
 };
 use crate::roles;
 
@@ -31,18 +35,29 @@ const EXAMPLES: &str = r#"Examples:
   switchboard push user alice --event hello --data '{"n":1}'
   switchboard help push                     # or: man switchboard-push"#;
 
+/// Examples in the help of `config`.
+const CONFIG_EXAMPLES: &str = "Examples:
+  switchboard config check --config gateway.toml
+  switchboard config check standalone --data-dir data
+  switchboard config print --config gateway.toml
+  switchboard config print gateway    # the defaults of a role";
+
+/// Heading of the flags of all commands, which the help shows after a command's own.
+const GLOBAL: &str = "Global options";
+
 /// A Raft-consistent connection directory for WebSocket clusters
 #[derive(Debug, Parser)]
 #[command(name = "switchboard", version, max_term_width = 120, after_long_help = EXAMPLES)]
 pub struct CommandLine {
     /// TOML file with a table of settings per role. Flags and environment override it
-    #[arg(long, global = true, value_name = "FILE", env = "SWITCHBOARD_CONFIG")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SWITCHBOARD_CONFIG")]
     config: Option<PathBuf>,
 
     /// Format of log lines on stderr
     #[arg(
         long,
         global = true,
+        help_heading = GLOBAL,
         value_enum,
         env = "SWITCHBOARD_LOG_FORMAT",
         default_value = "text"
@@ -51,7 +66,7 @@ pub struct CommandLine {
 
     /// Certificates (PEM) of authorities to trust for `https://` and `rediss://` URLs, besides
     /// those of the system
-    #[arg(long, global = true, value_name = "FILE", env = "SWITCHBOARD_CA_FILE")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SWITCHBOARD_CA_FILE")]
     ca_file: Option<PathBuf>,
 
     #[command(subcommand)]
@@ -71,7 +86,7 @@ enum Verb {
     Directory(Box<DirectoryArgs>),
     Gateway(Box<GatewayArgs>),
     /// Check or print the configuration without starting anything
-    #[command(subcommand)]
+    #[command(subcommand, after_long_help = CONFIG_EXAMPLES)]
     Config(ConfigVerb),
     /// Print a manual page, or write all of them into a directory
     Man(ManArgs),
@@ -176,7 +191,7 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
         command_line,
         of_file,
         names,
-    } = match parse(arguments, file.as_ref()) {
+    } = match parse("switchboard", arguments, file.as_ref()) {
         Ok(parsed) => parsed,
         Err(refused) => return refused,
     };
@@ -206,7 +221,7 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
         Verb::Gateway(args) => roles::gateway(*args).await,
         Verb::Config(ConfigVerb::Check(args)) => check(args, &of_file, file.as_ref()).await,
         Verb::Config(ConfigVerb::Print(args)) => print(args, file.as_ref()),
-        Verb::Man(args) => print_manual(&args, &CommandLine::command()),
+        Verb::Man(args) => print_manual(&args, &program()),
         Verb::Health(args) => return health(&args, file.as_deref()).await.into(),
         Verb::Client(verb) => return verb.run().await.into(),
     };
@@ -258,14 +273,19 @@ impl CommandLine {
     }
 }
 
-/// Parses the command line. On failure, the error has been printed already.
-fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation, ExitCode> {
+/// Parses the command line. On failure, the error has been printed already. Its hints have
+/// `prefix` before the verb.
+fn parse(
+    prefix: &str,
+    arguments: Vec<OsString>,
+    file: Option<&PathBuf>,
+) -> Result<Invocation, ExitCode> {
     let refused = |error: CommandError| {
         error.report();
         ExitCode::from(error.exit)
     };
     let ConfiguredCommand {
-        command,
+        mut command,
         of_file,
         variables,
     } = configured_command(file).map_err(refused)?;
@@ -273,9 +293,11 @@ fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation,
     let names = SettingNames::new(&arguments, &of_file, &variables);
     let arguments = clean_arguments(&command, arguments).map_err(|error| refused(error.into()))?;
     let parsed = command
-        .try_get_matches_from(arguments)
+        .try_get_matches_from_mut(&arguments)
         .and_then(|matches: ArgMatches| CommandLine::from_arg_matches(&matches));
-    let command_line = parsed.map_err(|error| {
+    let command_line = parsed.map_err(|mut error| {
+        hints::add(&mut error, &mut command, prefix, &arguments);
+
         let kind = match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::from(Exit::Done),
             _ => ExitCode::from(Exit::Usage),
@@ -292,11 +314,17 @@ fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation,
     })
 }
 
+/// All commands, without the settings of the file and the environment.
+fn program() -> Command {
+    in_any_case(examples::with_examples(CommandLine::command()))
+}
+
 fn configured_command(file: Option<&PathBuf>) -> Result<ConfiguredCommand, CommandError> {
     let (command, of_file) = match file {
-        Some(file) => apply_file(CommandLine::command(), file)
-            .map_err(|error| ConfigError(error.to_string()))?,
-        None => (CommandLine::command(), FileFlags::new()),
+        Some(file) => {
+            apply_file(program(), file).map_err(|error| ConfigError(error.to_string()))?
+        }
+        None => (program(), FileFlags::new()),
     };
 
     let (command, variables) = apply_environment(command, &variable);
@@ -382,7 +410,10 @@ fn roles_in_file(of_file: &FileFlags) -> Vec<Vec<OsString>> {
 }
 
 fn no_role(name: &str) -> ConfigError {
-    ConfigError(format!("{name} is no role; there are {}", ROLES.join(", ")))
+    let roles = ROLES.join(", ");
+    ConfigError(format!(
+        "{name} is no role; there are {roles}. Give a file with --config FILE"
+    ))
 }
 
 /// Checks the given role, or every role that has a table in the file.
@@ -407,6 +438,10 @@ async fn check(
     let mut elections = Vec::new();
     for role in given {
         let name = role[0].to_string_lossy().into_owned();
+        if Path::new(&name).extension().is_some() && !name.starts_with('-') {
+            return Err(no_role(&name).into());
+        }
+
         let arguments = [OsString::from("switchboard")]
             .into_iter()
             .chain(role)
@@ -415,7 +450,7 @@ async fn check(
             command_line,
             names,
             ..
-        } = parse(arguments, file)
+        } = parse("switchboard config check", arguments, file)
             .map_err(|_| ConfigError(format!("[{name}] can't be used; see above")))?;
 
         let named = |ConfigError(message)| ConfigError(names.rename(&message));
@@ -544,57 +579,6 @@ mod tests {
             &of_file["gateway"],
             &variables["gateway"],
         ))
-    }
-
-    /// Words of a line of a shell, with single or double quotes around some.
-    fn words(line: &str) -> Vec<String> {
-        let mut words = vec![String::new()];
-        let mut quote = None;
-        for c in line.chars() {
-            match (c, quote) {
-                (c, Some(open)) if c == open => quote = None,
-                ('\'' | '"', None) => quote = Some(c),
-                (' ', None) => words.push(String::new()),
-                (c, _) => words.last_mut().unwrap().push(c),
-            }
-        }
-        words.retain(|word| !word.is_empty());
-        words
-    }
-
-    #[test]
-    fn examples_in_the_help_are_valid_commands() {
-        fn check(command: &Command, checked: &mut usize) {
-            let help = command
-                .get_after_long_help()
-                .map(ToString::to_string)
-                .unwrap_or_default();
-            for line in help.lines().filter_map(|line| line.strip_prefix("  ")) {
-                let line = line
-                    .split([';', '|', '>'])
-                    .next()
-                    .unwrap()
-                    .split("  ")
-                    .next()
-                    .unwrap();
-                let matches = CommandLine::command().try_get_matches_from(words(line));
-                let is_help = matches
-                    .as_ref()
-                    .is_err_and(|error| error.kind() == ErrorKind::DisplayHelp);
-                assert!(
-                    matches.is_ok() || is_help || line.starts_with("source"),
-                    "{line}: {}",
-                    matches.unwrap_err()
-                );
-                *checked += 1;
-            }
-            for verb in command.get_subcommands() {
-                check(verb, checked);
-            }
-        }
-        let mut checked = 0;
-        check(&CommandLine::command(), &mut checked);
-        assert!(checked > 30, "{checked}");
     }
 
     #[test]

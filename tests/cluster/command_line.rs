@@ -1,6 +1,8 @@
 //! The command line as people and scripts use it: output formats, waits, completion in real shells,
 //! manual pages, and the load test.
 
+mod usage;
+
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -206,7 +208,7 @@ async fn scripts_can_wait_for_a_cluster_and_limit_every_wait() {
         .await
         .unwrap();
     assert!(
-        out.contains("1 gateways") && out.contains("leader"),
+        out.contains("1 gateway ") && out.contains("leader"),
         "{out}"
     );
 

@@ -1,5 +1,7 @@
 //! Everyday operation of a cluster: clients connect and leave, services look them up and push.
 
+mod mistakes;
+
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Http, LEASE, Process, Socket, eventually, in_time, scaled};
@@ -220,6 +222,30 @@ async fn one_command_runs_a_whole_cluster() {
         .map(|entry| entry.unwrap().file_name())
         .collect();
     assert_eq!(left, ["dev.log"], "its data was temporary");
+}
+
+#[tokio::test]
+async fn a_development_cluster_begins_with_its_table() {
+    let data = tempfile::tempdir().unwrap();
+    let path = data.path().join("terminal");
+    let terminal = std::fs::File::create(&path).unwrap();
+    let _dev = tokio::process::Command::new(env!("CARGO_BIN_EXE_switchboard"))
+        .args(["dev", "--ports=auto", "--directories=1", "--gateways=1"])
+        .env_clear()
+        .env("TMPDIR", data.path())
+        .stdout(terminal.try_clone().unwrap())
+        .stderr(terminal)
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+
+    let above = eventually("the table is printed", async || {
+        let shown = std::fs::read_to_string(&path).ok()?;
+        Some(shown.split_once('┌')?.0.to_owned())
+    })
+    .await;
+    // A slow machine causes warnings.
+    assert!(!above.contains("INFO"), "{above}");
 }
 
 /// Runs a program in a terminal that closes when the program is ready. Prints the exit code, which

@@ -66,7 +66,7 @@ async fn the_command_line_grows_and_shrinks_a_cluster() {
     );
     let (code, out, _) = cluster.run(&["status"]).await;
     assert!(
-        code == 0 && out.contains("learner") && out.contains("1 voters, 1 must answer"),
+        code == 0 && out.contains("learner") && out.contains("1 voter, 1 must answer"),
         "{out}"
     );
     let (code, out, err) = cluster.run(&["members", "transfer-leader", "2"]).await;

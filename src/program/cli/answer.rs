@@ -108,6 +108,15 @@ impl CommandError {
         Self::new(exit, format!("{what}: {at}{}{advice}", error.message))
     }
 
+    /// Adds the next step to the error about a user who is offline.
+    pub(super) fn with_whereis(mut self) -> Self {
+        if self.exit == Exit::NotFound {
+            self.message
+                .push_str("; `switchboard whereis USER` shows why");
+        }
+        self
+    }
+
     /// Creates the error for an answer that is not from Switchboard.
     fn of_foreign_answer(what: &str, answer: &Answer, why: &str) -> Self {
         let api = answer.api();

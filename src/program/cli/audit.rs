@@ -8,8 +8,14 @@ use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{ApiOptions, CommandError};
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard audit --limit 20
+  switchboard audit --by ops --user alice"#;
+
 /// Arguments of `audit`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct AuditArgs {
     /// Only requests with the key of this name
     #[arg(long, value_name = "NAME", add = NameKind::Key)]

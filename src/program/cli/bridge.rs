@@ -31,8 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// its own.
 const SOURCES_MAX: usize = 64;
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard bridge redis --redis redis://10.0.0.9 --stream pushes --user-from field:user
+  switchboard bridge kafka --brokers 10.0.0.9:9092 --topic pushes --user-from key"#;
+
 /// Arguments of `bridge`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct BridgeArgs {
     /// Broker.
     #[command(subcommand)]

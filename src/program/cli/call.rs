@@ -106,7 +106,11 @@ pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
 
     request.api.output.body(&answer.body)?;
     if !answer.status.is_success() {
-        return Err(refusal(&what, &answer));
+        let error = refusal(&what, &answer);
+        return Err(match args.receiver {
+            Receiver::User { .. } => error.with_whereis(),
+            Receiver::Connection { .. } => error,
+        });
     }
 
     let CallResponse {

@@ -21,8 +21,17 @@ use crate::file_owner::OwnerChange;
 /// Name of the authority's files, without their extensions.
 const AUTHORITY: &str = "ca";
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard cert init
+  switchboard cert issue node 1
+  switchboard cert issue gateway gw-1
+  switchboard cert issue server chat.example.com
+  switchboard cert show ca.pem"#;
+
 /// Arguments of `cert`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct CertArgs {
     /// Subcommand.
     #[command(subcommand)]

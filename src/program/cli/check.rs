@@ -39,8 +39,14 @@ const REVISIONS_AHEAD: [u64; 9] = [0, 16, 0, 128, 0, 1024, 8192, 65_536, 0];
 /// Maximum wait of a node for the common revision.
 const REVISION_WAIT: Duration = Duration::from_secs(3);
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard check
+  switchboard check --data-dir /data/node    # of a stopped node"#;
+
 /// Arguments of `check`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct CheckArgs {
     /// Check this data directory of a stopped node instead of a running cluster. The files are not
     /// changed

@@ -10,6 +10,10 @@ use super::snapshot::{RevisionOptions, failed, show_new_cluster, store_place, wa
 use super::{CommandError, Exit, OutputOptions, paths};
 use crate::file_owner::OwnerChange;
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard force-new-cluster --data-dir /data/node --into /data/new --accept-loss"#;
+
 /// Create a new cluster from the data of one surviving node
 ///
 /// After the permanent loss of most voters, the remaining nodes can't commit anything, and no
@@ -28,6 +32,7 @@ use crate::file_owner::OwnerChange;
 /// find it would follow the old cluster.
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
+#[command(after_long_help = EXAMPLES)]
 pub struct ForceNewClusterArgs {
     /// Data directory of the surviving node. It is not changed
     #[arg(long, value_name = "OLD")]

@@ -6,8 +6,13 @@ use switchboard_wire::http::{LogoutAnswer, LogoutBody};
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::{ApiOptions, CommandError, print};
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard logout alice"#;
+
 /// Arguments of `logout`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct LogoutArgs {
     /// User whose tokens are revoked
     pub user: String,
@@ -46,6 +51,9 @@ pub(super) async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
             "{user} is logged out everywhere; tokens issued since {issued_before} are valid"
         );
         print::sentence(&line)?;
+        print::note(
+            "Your own servers check no such tokens; `switchboard kick` closes connections there.",
+        );
     }
     Ok(())
 }

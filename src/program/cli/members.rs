@@ -14,10 +14,12 @@ use switchboard_wire::http::{
 use tokio::time::{Instant, sleep};
 
 use super::answer::Answer;
+use super::details::Details;
 use super::http::{ApiClient, COPY_WITHIN};
 use super::name_kind::NameKind;
+use super::phrases::counted;
 use super::print::{self, or_none};
-use super::{ApiOptions, CommandError, Exit, OutputOptions, store_state};
+use super::{ApiOptions, CommandError, Exit, OutputOptions, applied, store_state};
 
 /// Time limit of a change. The API takes less.
 const CHANGE_WITHIN: Duration = Duration::from_secs(25);
@@ -36,6 +38,8 @@ const LAG_MAX: u64 = 1000;
 const EXAMPLES: &str = r#"Examples:
   switchboard members
   switchboard members add 4 10.0.0.4:7200 --voter
+  switchboard members promote 4
+  switchboard members transfer-leader 2
   switchboard members remove 3
   switchboard members remove node-3"#;
 
@@ -285,6 +289,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
         .body(&store_state::added_to(&answer.body, &store))?;
 
     if api.output.is_text() {
+        let group = applied::added_to(&group, Details::at(&client, answer.url())).await;
         print::line(votes(&group).as_bytes())?;
         show(&group, &loading, api.output)?;
         store_state::show(&store)?;
@@ -307,8 +312,10 @@ pub(super) fn votes(cluster: &Cluster) -> String {
     };
 
     format!(
-        "{voters} voters, {} must answer   {learners} learners{changing}",
-        cluster.quorum
+        "{}, {} must answer   {}{changing}",
+        counted(voters as u64, "voter"),
+        cluster.quorum,
+        counted(learners as u64, "learner")
     )
 }
 

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 use switchboard_runtime::net::decode_text;
 
 use super::{CommandError, Exit};
+use crate::config::blanks::plain_between_tokens;
 
 /// JSON of `--data` or `--file`, if one of them is given.
 pub(super) fn data(
@@ -19,14 +20,25 @@ pub(super) fn data(
         (None, None) => return Ok(None),
     };
 
-    RawValue::from_string(text.trim().to_owned())
+    RawValue::from_string(plain_between_tokens(&text).trim().to_owned())
         .map(Some)
         .map_err(|error| {
+            let advice = advice_on_json(text.trim());
             CommandError::new(
                 Exit::Usage,
-                format!("{from} is not JSON ({error}); a text needs quotes: --data '\"hello\"'"),
+                format!("{from} is not JSON ({error}); {advice}"),
             )
         })
+}
+
+fn advice_on_json(text: &str) -> &'static str {
+    if text.starts_with('@') || text == "-" {
+        "give a file with --file FILE, or stdin with --file -"
+    } else if text.starts_with(['{', '[']) {
+        r#"names and texts need straight double quotes, in a shell inside single ones: --data '{"text":"hi"}'"#
+    } else {
+        r#"a text needs quotes: --data '"hello"'"#
+    }
 }
 
 /// Names in a list with commas. A flag without any is an error, because the message would reach

@@ -6,6 +6,7 @@
 //! code ([`Exit`]). [`switchboard_node::offline`] reads and writes the files.
 
 mod answer;
+mod applied;
 mod apps;
 mod audit;
 mod backup_file;
@@ -17,6 +18,7 @@ mod cert;
 mod check;
 mod completion;
 mod connections;
+mod details;
 mod drain;
 mod error;
 mod first_commands;
@@ -38,10 +40,13 @@ mod name_kind;
 mod options;
 mod output;
 mod paths;
+mod phrases;
 mod print;
 mod profiles;
 mod push;
 mod readiness;
+mod servers;
+mod sessions;
 mod snapshot;
 mod status;
 mod store_state;
@@ -86,6 +91,7 @@ pub use output::{Output, OutputOptions};
 pub use print::{line as print_line, note};
 pub use profiles::{ProfilesArgs, ProfilesVerb, SaveArgs};
 pub use push::{AckArg, MessageArgs, PushArgs, PushTarget};
+pub use servers::ServersArgs;
 pub use snapshot::{SnapshotArgs, SnapshotSaveArgs, SnapshotVerb};
 pub use status::StatusArgs;
 pub use token::{MintArgs, SecretArgs, TokenArgs, TokenVerb, VerifyArgs};
@@ -99,19 +105,21 @@ pub use whereis::WhereisArgs;
 pub enum ClientVerb {
     /// Write secrets and configuration files for the hosts of a cluster, and print the next steps
     Init(InitArgs),
-    /// Show the directory nodes, the leader, and the number of connections
+    /// Show the directory nodes, the leader, the totals, and problems of your own servers
     Status(StatusArgs),
     /// List, add, promote or remove directory nodes, or move leadership
     Members(MembersArgs),
-    /// Show the connections of a user
+    /// Show where a user is, and why the user gets no pushes
     Whereis(WhereisArgs),
     /// Show past connections of a user with the reasons for their ends, as far back as they are
     /// retained
     History(HistoryArgs),
     /// List connections
     Connections(ConnectionsArgs),
-    /// List gateways
+    /// List or drain gateways
     Gateways(GatewaysArgs),
+    /// List your own servers by application, with their problems, ends and refusals
+    Servers(ServersArgs),
     /// List the topics with the most subscribers
     Topics(TopicsArgs),
     /// Push a message to a user, a connection, a topic or all clients
@@ -167,6 +175,7 @@ impl ClientVerb {
             Self::History(args) => history::run(&args).await,
             Self::Connections(args) => connections::run(&args).await,
             Self::Gateways(args) => gateways::run(&args).await,
+            Self::Servers(args) => servers::run(&args).await,
             Self::Topics(args) => topics::run(&args).await,
             Self::Push(args) => push::run(&args).await,
             Self::Call(args) => call::run(&args).await,

@@ -14,7 +14,7 @@ pub enum Output {
     Table,
     /// Table with more columns
     Wide,
-    /// Unchanged body of the HTTP route
+    /// Body of the HTTP route
     Json,
     /// The same as YAML
     Yaml,

@@ -14,6 +14,7 @@ use super::key_text::KeyText;
 use super::name_kind::NameKind;
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
+use crate::config::blanks::plain_between_tokens;
 
 /// Environment variable with the path of the file.
 const FILE: &str = "SWITCHBOARD_PROFILES";
@@ -23,9 +24,11 @@ const FILE_BELOW: &str = "switchboard/profiles.toml";
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
+  switchboard profiles
   switchboard profiles save prod --api https://switchboard.example.com --key-file prod.key
   switchboard profiles use prod
-  switchboard status --profile prod"#;
+  switchboard status --profile prod
+  switchboard profiles remove prod"#;
 
 /// Arguments of `profiles`.
 #[derive(Debug, Clone, Args)]
@@ -177,7 +180,7 @@ impl ProfileFile {
 
         let text = read_text(path).map_err(|error: TextFileError| refused(error.to_string()))?;
         // The message of the parser may quote a key, so only its position is shown.
-        toml::from_str(&text).map_err(|error| {
+        toml::from_str(&plain_between_tokens(&text)).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start));
             let line = before.map_or_else(String::new, |before| {
                 format!(" in line {}", before.matches('\n').count() + 1)

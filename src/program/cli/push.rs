@@ -133,7 +133,6 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Message and options of a push. Its `--timeout` is the wait for the condition.
 #[derive(Debug, Clone, Args)]
-#[command(after_long_help = EXAMPLES)]
 #[command(mut_arg("timeout", |arg| arg.help("Maximum wait for the condition of --ack [default: 2s]")))]
 pub struct MessageArgs {
     /// Message, any JSON value
@@ -203,6 +202,7 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
             (&**id, format!("/v1/connections/{}/push", encoded(id)))
         }
         PushTarget::Topic { topic, .. } => {
+            print::warn_of_patterns(&[topic]);
             (&**topic, format!("/v1/topics/{}/push", encoded(topic)))
         }
         PushTarget::All { .. } => ("everybody", String::from("/v1/broadcast")),
@@ -231,7 +231,10 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
     let answer = client.post(&path, body.into(), key, within).await?;
     message.api.output.body(&answer.body)?;
 
-    let pushed: PushAnswer = answer.parse(&what)?;
+    let pushed: PushAnswer = answer.parse(&what).map_err(|error| match args.target {
+        PushTarget::User { .. } => error.with_whereis(),
+        _ => error,
+    })?;
     let extra: ExtraFields = answer.parse(&what)?;
     if message.api.output.is_text() {
         show(&pushed, &extra, message.api.output)?;
@@ -306,12 +309,9 @@ fn show(
         print::sentence(&format!("stored at position {position}   {presence}"))?;
     }
     for gateway in &pushed.unanswered {
-        print::line(
-            format!(
-                "gateway {gateway} did not answer; its clients may not have received the message"
-            )
-            .as_bytes(),
-        )?;
+        print::sentence(&format!(
+            "{gateway} did not answer; its clients may not have received the message"
+        ))?;
     }
     show_reply_errors(extra)?;
 

@@ -21,8 +21,15 @@ use super::{CommandError, Exit, OutputOptions};
 /// Maximum length of a token read from stdin. A gateway refuses much shorter ones.
 const READ_MAX: u64 = 4 * TOKEN_BYTES_MAX as u64;
 
+/// Examples in the help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard token mint --user alice --secret-file token.secret
+  switchboard token mint --user alice --subscribe 'room:*' --expires 10m --key-file private.pem
+  switchboard token verify "$TOKEN" --secret-file token.secret"#;
+
 /// Arguments of `token`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct TokenArgs {
     /// Subcommand.
     #[command(subcommand)]
@@ -187,6 +194,7 @@ pub(super) async fn run(args: &TokenArgs) -> Result<(), CommandError> {
 fn mint(args: &MintArgs) -> Result<(), CommandError> {
     let minter = minter(args)?.key_id(args.key_id.clone());
     let claims = claims(args)?;
+    print::warn_of_patterns(&args.topics);
 
     let refused =
         |refused: TokenError| usage(format!("a gateway would refuse this token: {refused}"));

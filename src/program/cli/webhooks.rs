@@ -18,7 +18,8 @@ use super::{ApiOptions, CommandError, Exit};
 const EXAMPLES: &str = r#"Examples:
   switchboard webhooks
   switchboard webhooks add https://hooks.example.com/presence --types user.online,user.offline
-  switchboard webhooks dead w-12"#;
+  switchboard webhooks dead w-12
+  switchboard webhooks remove w-12"#;
 
 /// Arguments of `webhooks`.
 #[derive(Debug, Clone, Args)]

@@ -24,7 +24,7 @@ use steps::{CONFIG_DIR, STATE_DIR, Steps};
 /// Examples in the long help.
 const EXAMPLES: &str = "Examples:
   switchboard init --dir cluster --nodes a,b,c --gateways x,y
-  switchboard init --dir cluster --nodes a,b,c,d,e --gateways x,y,z    # growth: keeps secrets and edits
+  switchboard init --dir cluster --nodes a,b,c,d,e --gateways x,y,z    # growth: keeps secrets
   switchboard init --dir cluster --nodes a,b,c --gateways a,b --from /var/lib/switchboard/standalone
   switchboard init --dir secrets                                       # only the three secrets";
 

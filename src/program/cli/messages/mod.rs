@@ -21,7 +21,8 @@ const EXAMPLES: &str = r#"Examples:
   switchboard messages rules set rooms --topics 'room:*' --count 100 --age 1h
   switchboard messages save monday.messages
   switchboard messages restore monday.messages
-  switchboard messages store"#;
+  switchboard messages store
+  switchboard messages compact"#;
 
 /// Arguments of `messages`.
 #[derive(Debug, Clone, Args)]
