@@ -15,6 +15,8 @@ import { page as nodes } from './pages/nodes.js';
 import { page as overview } from './pages/overview.js';
 import { callPage as call, page as push } from './pages/push.js';
 import { page as rules } from './pages/rules.js';
+import { page as server } from './pages/server.js';
+import { page as servers } from './pages/servers.js';
 import { page as topics } from './pages/topics.js';
 import { page as user } from './pages/user.js';
 import { page as users } from './pages/users.js';
@@ -58,6 +60,7 @@ const GROUPS = {
       needsAll: true,
       isShared: true,
     },
+    { path: 'servers', label: 'Servers', page: servers, detail: server, role: 'read', needsAll: true },
   ],
   Clients: [
     { path: 'users', label: 'Users', page: users, detail: user, role: 'read' },
@@ -109,6 +112,10 @@ function isAllowed({ role, needsAll = false, isShared = false }) {
 
 /** Path of the first page for which the key has a role, or of the one that needs none. */
 function home() {
+  // Every app has users, but not every app has servers.
+  if (access.can('read') && !access.reachesCluster()) {
+    return 'users';
+  }
   return MENU_ENTRIES.find((entry) => entry.role !== null && isAllowed(entry))?.path ?? 'api';
 }
 

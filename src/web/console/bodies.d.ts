@@ -66,6 +66,8 @@ export interface Gateway {
   api?: string;
   /** Gateway with the session stream, if this is a server of the user's own. */
   carrier?: string;
+  /** Added by the console: number of servers whose carrier this gateway is. */
+  streams?: number;
   /** Added by the console, from `PushStats`. */
   failure?: FailingGateway | undefined;
   takesNoPushes?: boolean;
@@ -73,6 +75,81 @@ export interface Gateway {
   sharing?: string[] | undefined;
   /** Added by the console to the row of a gateway that was lost. */
   lostAt?: string;
+}
+
+/** `GET /v1/servers` */
+export interface ServerList {
+  servers: Server[];
+  applications: Application[];
+  ended: EndedServer[];
+  refused: RefusedStream[];
+  findings: ServerFinding[];
+  window_ms: number;
+  unknown: string[];
+}
+
+interface ServerOrigin {
+  app: string | null;
+  application: string | null;
+  host: string | null;
+  key: string | null;
+}
+
+interface ServerSession extends ServerOrigin {
+  name: string;
+  epoch: number;
+  group: string;
+  carrier: string;
+  connections: number;
+}
+
+export interface Server extends ServerSession {
+  pid: number | null;
+  library: string | null;
+  version: string | null;
+  remote: string | null;
+  draining: boolean;
+  lease_ms: number;
+  lease_remaining_ms: number | null;
+  state: 'serving' | 'stalled' | 'silent' | 'detached' | 'unknown';
+}
+
+export type EndCause = 'closed' | 'crashed' | 'cut_off' | 'key_revoked';
+
+export interface EndedServer extends ServerSession {
+  cause: EndCause;
+  age_ms: number;
+  advice: string;
+}
+
+export interface Application {
+  name: string;
+  app: string | null;
+  servers: number;
+  connections: number;
+  unwell: number;
+  hosts: string[];
+  keys: string[];
+  ends: Record<EndCause, number>;
+}
+
+export interface RefusedStream extends ServerOrigin {
+  cause: string;
+  remote: string;
+  process: string;
+  count: number;
+  age_ms: number;
+  message: string;
+}
+
+export interface ServerFinding {
+  kind: string;
+  level: 'bad' | 'warn';
+  group: string | null;
+  app: string | null;
+  title: string;
+  text: string;
+  remedy: string;
 }
 
 export interface PushCounts {
@@ -151,6 +228,23 @@ export interface User {
   last_seen: string | null;
 }
 
+/** `GET /v1/users/{user}/history`. A directory node of an earlier release sends only the events. */
+export interface UserHistory {
+  events: Change[];
+  ban?: Ban | null;
+  logout?: { issued_before: string; until: string } | null;
+  last_end?: LastEnd | null;
+}
+
+export interface LastEnd {
+  connection: string;
+  gateway: string;
+  epoch: number;
+  at: string;
+  cause: string;
+  advice: string;
+}
+
 /** `GET /v1/users/{user}/topics` */
 export interface UserTopics {
   topics: { topic: string; connections: number }[];
@@ -174,6 +268,8 @@ export interface Change {
   gateway?: string;
   device?: string;
   reason?: string;
+  /** Cause of the end of a server. The console also adds it to some ends of connections. */
+  cause?: string;
   topic?: string;
 }
 

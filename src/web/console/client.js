@@ -3,6 +3,7 @@ import { can, current, reachesAll } from './access.js';
 import { app, cached } from './api.js';
 import { failure, field, fill, h, name, plain } from './dom.js';
 import { time } from './format.js';
+import { byKind } from './health.js';
 import { mark } from './marks.js';
 import { Switchboard } from './switchboard.js';
 
@@ -121,7 +122,7 @@ export function testClient(signal, onConnected) {
 
   async function suggest() {
     const { body } = /** @type {{ body: { gateways: Gateway[] } }} */ (await cached('v1/gateways', signal));
-    const urls = body.gateways.flatMap((gateway) => gateway.url ?? []);
+    const urls = byKind(body.gateways).gateways.flatMap((gateway) => gateway.url ?? []);
     fill(
       known,
       urls.slice(0, MESSAGES).map((value) => h('option', { value })),

@@ -185,6 +185,25 @@ export function address(path, query = {}) {
 }
 
 /**
+ * Text whose commands stand in backticks.
+ *
+ * @param {string} text
+ */
+export function withCommands(text) {
+  return text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? h('code', {}, part) : part));
+}
+
+/**
+ * Entry of a description list.
+ *
+ * @param {string} title
+ * @param {...(Child | Child[])} value
+ */
+export function fact(title, ...value) {
+  return h('div', {}, h('dt', {}, title), h('dd', {}, ...value));
+}
+
+/**
  * Input with its label.
  *
  * @param {string} label

@@ -6,6 +6,7 @@
  * @typedef {import('./bodies.js').Member} Member
  * @typedef {import('./bodies.js').MessageStore} Store
  * @typedef {import('./bodies.js').PushStats} PushStats
+ * @typedef {import('./bodies.js').ServerList} ServerList
  * @typedef {import('./bodies.js').Stats} Stats
  * @typedef {import('./bodies.js').Webhook} Webhook
  * @typedef {import('./losses.js').Loss} Loss
@@ -19,6 +20,8 @@
  * @property {string} text effect and cause
  * @property {string} [remedy]
  * @property {string[]} [path] page with more about it
+ * @property {Record<string, string>} [query] parameters of that page
+ * @property {string} [kind] kind of a finding about servers
  * @property {string} [effect] headline, if users are concerned
  *
  * @typedef {object} Snapshot
@@ -27,13 +30,14 @@
  * @property {number | null} ageMs greatest age of the totals
  * @property {string | null} unready message of `/readyz`
  * @property {string | null} warning
- * @property {string[]} unreported processes that run, and report no results of pushes
+ * @property {string[]} unreported processes that run, and don't report their pushes or servers
  */
 import { app } from './api.js';
 import { plain } from './dom.js';
 import { ago, count, duration, listed, number, sentence, size } from './format.js';
 import { COUNTED } from './losses.js';
-import { ofCounts, ofDelivery, ofOutages, ofUnknown, withDelivery } from './pushes.js';
+import { ofCounts, ofDelivery, ofOutages, ofUnknown, UNREACHED, withDelivery } from './pushes.js';
+import { causeInWords, ofMissingReports, ofServers } from './servers.js';
 import { isStoreDown, nodeOfStore, ofStore, STORED_PUSHES_FAIL } from './store.js';
 
 /** Part of the lease after which a gateway is late: it renews after a fifth. */
@@ -45,7 +49,7 @@ const LAG_MAX = 1000;
 /** Age of answers from memory that says that this process is cut off. */
 const OLD_MS = 5000;
 
-/** Most gateways that are named one by one. */
+/** Most findings of one sort that get a card each. */
 const NAMED_MAX = 5;
 
 /** Share of a lost gateway's users who may have closed their tabs in that moment. */
@@ -54,10 +58,27 @@ const LEAVING_SHARE = 0.1;
 /** Time after a loss from which the users who are still away count as offline like any others. */
 const RETURN_MS = 10 * 60 * 1000;
 
+/** Order of names in which gw-2 comes before gw-10. */
+const BY_NAME = new Intl.Collator('en', { numeric: true });
+
+/**
+ * Rows in the order in which they need attention, then by name. Their order does not depend on
+ * numbers that change all the time.
+ *
+ * @template T
+ * @param {T[]} rows
+ * @param {(row: T) => State} state
+ * @param {(row: T) => string} name
+ */
+export function byAttention(rows, state, name) {
+  const rank = (/** @type {T} */ row) => ['bad', 'warn', 'good'].indexOf(state(row).level);
+  return rows.toSorted((a, b) => rank(a) - rank(b) || BY_NAME.compare(name(a), name(b)));
+}
+
 /**
  * Time since the last renewal of a silent gateway; `null` if the gateway is not late.
  *
- * @param {Gateway} gateway
+ * @param {Pick<Gateway, 'lease_ms' | 'lease_remaining_ms'>} gateway
  */
 export function silence({ lease_ms: lease, lease_remaining_ms: left }) {
   return left !== null && lease > 0 && lease - left > LATE_SHARE * lease ? lease - left : null;
@@ -298,14 +319,16 @@ export function gatewaysOf({ cluster, stats }) {
 /**
  * Findings about the gateways.
  *
- * @param {Gateway[]} gateways
+ * @param {Gateway[]} sessions those of gateways and servers
+ * @param {Finding | undefined} noCarrier finding of the cluster that no gateway takes streams
  * @returns {Finding[]}
  */
-function ofGateways(gateways) {
+function ofGateways(sessions, noCarrier) {
+  const { gateways, servers } = byKind(sessions);
   const remedy = 'Start a gateway.';
   if (gateways.length === 0) {
     const text = 'No gateway is registered in the directory.';
-    return [{ level: 'bad', effect: 'Nobody can be reached', title: 'No gateway runs', text, remedy }];
+    return [{ title: 'No gateway runs', text, remedy, ...noCarrier, level: 'bad', effect: 'Nobody can be reached' }];
   }
 
   const silent = gateways.filter((gateway) => silence(gateway) !== null);
@@ -316,15 +339,18 @@ function ofGateways(gateways) {
   }
 
   if (gateways.every((gateway) => gateway.draining)) {
-    const text = 'Drained gateways accept no clients.';
+    // The clients of servers still connect. The finding of the cluster names the same fault.
     findings.push({
-      level: 'bad',
-      effect: 'New clients can’t connect',
       title: 'All gateways are draining',
-      text,
+      text: 'Drained gateways accept no clients and no streams.',
       remedy: 'End the drain of one, or start another one.',
       path: ['gateways'],
+      ...noCarrier,
+      level: 'bad',
+      effect: `New clients can’t connect${servers.length > 0 ? ' to the gateways' : ''}`,
     });
+  } else if (noCarrier) {
+    findings.push(noCarrier);
   }
   return findings;
 }
@@ -336,21 +362,54 @@ function ofGateways(gateways) {
 function ofSilentGateway(gateway) {
   const late = duration(silence(gateway) ?? 0);
   const connections = count(gateway.connections, 'connection');
-  const isServer = gateway.carrier !== undefined;
-  const kind = isServer ? 'Server' : 'Gateway';
-  const cause = isServer
-    ? 'its process is frozen or busy, or reaches no gateway'
-    : 'its process is frozen or has no network';
-  const end = isServer ? 'until it registers them again' : 'and their clients connect elsewhere';
 
   return {
     level: 'bad',
-    effect: 'Some users can’t be reached',
-    title: `${kind} ${plain(gateway.id)} is silent`,
-    text: `It has not renewed its lease for ${late}: ${cause}. Its ${connections} end with the lease, ${end}.`,
+    effect: UNREACHED,
+    title: `Gateway ${plain(gateway.id)} is silent`,
+    text:
+      `It has not renewed its lease for ${late}: its process is frozen or has no network. ` +
+      `Its ${connections} end with the lease, and their clients connect elsewhere.`,
     remedy: 'Look at its process and its machine.',
     path: ['gateways', gateway.id],
   };
+}
+
+/**
+ * The worst findings about servers, and one that stands for the rest.
+ *
+ * @param {Finding[]} findings the worst first
+ * @returns {Finding[]}
+ */
+function abridged(findings) {
+  if (findings.length <= NAMED_MAX) {
+    return findings;
+  }
+
+  const rest = findings.slice(NAMED_MAX - 1);
+  const { level = 'warn', effect } = rest.find((finding) => finding.effect !== undefined) ?? {};
+  const title = `${count(rest.length, 'more finding')} about servers`;
+  const text = 'The list of servers has all of them.';
+  return [...findings.slice(0, NAMED_MAX - 1), { level, title, text, path: ['servers'], ...(effect && { effect }) }];
+}
+
+/**
+ * Sessions without the servers whose failing pushes a finding of the cluster explains.
+ *
+ * @param {Gateway[]} sessions
+ * @param {ServerList | Error | null} list
+ */
+function unexplained(sessions, list) {
+  if (list === null || list instanceof Error) {
+    return sessions;
+  }
+
+  const severe = list.findings.filter(({ level }) => level === 'bad');
+  const explained = list.servers.filter((server) =>
+    severe.some(({ group, app }) => group === server.group && app === server.app),
+  );
+  const names = new Set(explained.map(({ name }) => name));
+  return sessions.filter(({ id }) => !names.has(id));
 }
 
 /**
@@ -395,9 +454,7 @@ function ofLoss(loss) {
     return [{ ...finding, effect: 'Some users have not come back', remedy }];
   }
 
-  // Events don't say whether a session was on a stream, where each process usually has a new name.
-  const remedy = 'Start the gateway again. A server of your own may be back already, under a new name.';
-  return isBack ? [] : [{ ...finding, remedy }];
+  return isBack ? [] : [{ ...finding, remedy: 'Start the gateway again.' }];
 }
 
 /**
@@ -405,8 +462,9 @@ function ofLoss(loss) {
  *
  * @param {Loss} loss
  */
-export function lossInWords({ reason, census }) {
-  const cause = reason === 'died' ? 'Its process ended.' : 'It was silent for longer than its lease.';
+export function lossInWords({ reason, cause: ofServer, census }) {
+  const ofGateway = reason === 'died' ? 'Its process ended.' : 'It was silent for longer than its lease.';
+  const cause = ofServer === undefined ? ofGateway : `Its session ended: ${causeInWords(ofServer)}.`;
   if (census === null || census.users === null) {
     return `${cause} ${census ? 'The events of its users can’t be read.' : 'Its users are being counted.'}`;
   }
@@ -443,18 +501,18 @@ function ofProcess({ unready, warning, ageMs }) {
 }
 
 /**
- * Processes that report no results of pushes, although they run. A silent or loading node, and a
+ * Processes that are missing in a report, although they run. A silent or loading node, and a
  * silent or lost gateway, have their own findings.
  *
  * @param {Pick<Snapshot, 'cluster' | 'stats'>} snapshot
- * @param {PushStats | Error | null} pushes
+ * @param {...(PushStats | ServerList | Error | null)} reports
  */
-export function unreported({ cluster, stats }, pushes) {
+export function unreported({ cluster, stats }, ...reports) {
   const absent = membersOf(cluster).filter((member) => isSilent(member) || member.isLoading);
   const silent = new Set(absent.map(({ id }) => `node ${id}`));
   const running = new Set(stats?.gateways.filter((one) => silence(one) === null).map(({ id }) => `gateway ${id}`));
-  const missing = pushes === null || pushes instanceof Error ? [] : pushes.unknown;
-  return missing.filter((name) => (name.startsWith('gateway ') ? running.has(name) : !silent.has(name)));
+  const missing = reports.flatMap((report) => (report === null || report instanceof Error ? [] : report.unknown));
+  return [...new Set(missing)].filter((name) => (name.startsWith('gateway ') ? running.has(name) : !silent.has(name)));
 }
 
 /**
@@ -492,23 +550,31 @@ export function settled(now, before) {
  * @param {Store | Error | null} store `null` if it was not read
  * @param {Loss[]} losses
  * @param {Finding[]} webhooks
+ * @param {ServerList | Error | null} servers `null` if they were not read
  * @returns {Finding[]}
  */
-export function judge(snapshot, pushes, store, losses, webhooks) {
+export function judge(snapshot, pushes, store, losses, webhooks, servers) {
   const directory = ofDirectory(snapshot.cluster, store);
-  const gateways = snapshot.stats ? ofGateways(gatewaysOf(snapshot)) : [];
-  const delivery = ofDelivery(withDelivery(snapshot.stats?.gateways ?? [], pushes));
+  const judged = ofServers(servers);
+  const noCarrier = judged.find(({ kind }) => kind === 'no_carrier');
+  const fleet = abridged(judged.filter((finding) => finding !== noCarrier));
+  const gateways = snapshot.stats ? ofGateways(gatewaysOf(snapshot), noCarrier) : [];
+  const delivery = ofDelivery(withDelivery(unexplained(snapshot.stats?.gateways ?? [], servers), pushes));
   if (!hasMajority(snapshot.cluster)) {
-    return [...directory, ...gateways, ...delivery];
+    return [...directory, ...gateways, ...fleet.filter(({ kind }) => kind !== 'silent'), ...delivery];
   }
 
   const isStoreNamed = directory.some(({ effect }) => effect === STORED_PUSHES_FAIL);
   const results = pushes instanceof Error ? null : pushes;
   const outages = results ? ofOutages(results, isStoreNamed) : [];
-  const counts = results ? ofCounts(results, isStoreNamed || outages.length > 0) : [];
-  const unknown = pushes === null ? [] : ofUnknown(pushes, snapshot.unreported);
+  const counts = results ? ofCounts(results, isStoreNamed || outages.length > 0, fleet.length > 0) : [];
+  const ofPushes = pushes === null ? [] : ofUnknown(pushes, snapshot.unreported);
+  const unknown = ofPushes.length > 0 ? ofPushes : ofMissingReports(servers, snapshot.unreported);
 
-  const urgent = [...gateways, ...delivery, ...directory, ...outages, ...counts, ...ofLosses(losses)];
+  // Users without pushes come before clients that a drain keeps out.
+  const isDrained = byKind(snapshot.stats?.gateways ?? []).gateways.some(({ draining }) => draining);
+  const sessions = isDrained ? [...fleet, ...gateways] : [...gateways, ...fleet];
+  const urgent = [...sessions, ...delivery, ...directory, ...outages, ...counts, ...ofLosses(losses)];
   const all = [...urgent, ...unknown, ...webhooks, ...ofProcess(snapshot)];
   return all.toSorted((one, other) => Number(other.level === 'bad') - Number(one.level === 'bad'));
 }

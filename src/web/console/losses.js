@@ -20,6 +20,7 @@ import { follow, repeat } from './live.js';
  * @property {number} revision
  * @property {string} at
  * @property {string} reason
+ * @property {string | undefined} cause only for a server
  * @property {boolean} isBack whether the gateway has returned
  * @property {Census | null} census `null` before the first lookup
  *
@@ -35,8 +36,14 @@ const UNPLANNED = ['died', 'expired'];
 /** Age after which a loss is history. */
 const RECENT_MS = 60 * 60 * 1000;
 
-/** Losses and events of gateways that are remembered. */
-const HISTORY_MAX = 500;
+/** Losses that are remembered. */
+const LOSSES_MAX = 500;
+
+/** Events that are remembered. Each running server has one among them. */
+const EVENTS_MAX = 5000;
+
+/** Time in which several events cause one update of the page. */
+const TOGETHER_MS = 100;
 
 /** Latest losses whose users are counted. */
 export const COUNTED = 5;
@@ -60,26 +67,36 @@ const TYPES = 'gateway.up,gateway.down,gateway.draining,gateway.undrained';
 const censuses = new Map();
 
 /**
- * Follows the events of gateways, from the oldest retained one.
+ * Follows the events of gateways, from the oldest retained one. Servers that have ended are left
+ * out, unless `only` names one.
  *
  * @param {AbortSignal} signal
  * @param {(history: GatewayHistory) => void} show
- * @param {{ only?: string, counts?: boolean }} [options] one gateway; whether users are counted
+ * @param {{ only?: string, counts?: boolean }} [options] one name; whether users are counted
  */
 export function followGateways(signal, show, { only, counts = true } = {}) {
   /** @type {GatewayHistory} */
   const history = { events: [], losses: [], isCurrent: false };
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let soon;
+
+  function update() {
+    soon = undefined;
+    history.losses = history.losses.filter(({ at }) => Date.now() - Date.parse(at) < RECENT_MS);
+    show(history);
+  }
 
   /** @param {Change} change */
   function onChange(change) {
     if (change.type === 'progress') {
       history.isCurrent = true;
+    } else if (only === undefined && isEndOfServer(change)) {
+      history.events = history.events.filter(({ gateway }) => gateway !== change.gateway);
     } else if (only === undefined || change.gateway === only) {
       record(history, change);
     }
 
-    history.losses = history.losses.filter(({ at }) => Date.now() - Date.parse(at) < RECENT_MS);
-    show(history);
+    soon ??= setTimeout(update, TOGETHER_MS);
   }
 
   /** @param {string | null} problem */
@@ -102,13 +119,30 @@ export function followGateways(signal, show, { only, counts = true } = {}) {
   }
 }
 
+/** @param {Change} change */
+export function isEndOfServer({ type, cause }) {
+  return type === 'gateway.down' && cause !== undefined;
+}
+
+/**
+ * Events without those of running servers. The start of a session does not show its kind, so an
+ * event waits for the totals of its revision.
+ *
+ * @param {Change[]} events
+ * @param {import('./bodies.js').Stats} stats
+ */
+export function withoutServers(events, stats) {
+  const servers = new Set(stats.gateways.flatMap(({ id, carrier }) => (carrier === undefined ? [] : id)));
+  return events.filter(({ gateway = '', revision }) => revision <= stats.revision && !servers.has(gateway));
+}
+
 /**
  * @param {GatewayHistory} history
  * @param {Change} change
  */
 function record(history, change) {
-  const { type, gateway = '', revision, at = '', reason = '' } = change;
-  history.events = [change, ...history.events].slice(0, HISTORY_MAX);
+  const { type, gateway = '', revision, at = '', reason = '', cause } = change;
+  history.events = [change, ...history.events].slice(0, EVENTS_MAX);
 
   if (type === 'gateway.up') {
     for (const loss of history.losses) {
@@ -117,8 +151,8 @@ function record(history, change) {
       }
     }
   } else if (type === 'gateway.down' && UNPLANNED.includes(reason)) {
-    const loss = { gateway, revision, at, reason, isBack: false, census: null };
-    history.losses = [loss, ...history.losses].slice(0, HISTORY_MAX);
+    const loss = { gateway, revision, at, reason, cause, isBack: false, census: null };
+    history.losses = [loss, ...history.losses].slice(0, LOSSES_MAX);
   }
 }
 

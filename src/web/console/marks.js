@@ -1,5 +1,5 @@
 /** Marks and findings as elements. */
-import { h, link } from './dom.js';
+import { address, h, withCommands } from './dom.js';
 
 /** @typedef {import('./health.js').Finding} Finding */
 /** @typedef {import('./health.js').Level} Level */
@@ -25,9 +25,10 @@ export function stateMark({ level, text }) {
  * @param {boolean} hasLinks
  */
 export function findingList(findings, hasLinks) {
-  return findings.map(({ level, title, text, remedy, path }) => {
-    const toDo = remedy !== undefined && h('p', {}, h('strong', {}, 'To do: '), remedy);
-    const more = hasLinks && path && link(path, 'Details');
-    return h('li', { class: level }, h('h2', {}, mark(level, title)), h('p', {}, text), toDo, more);
+  return findings.map(({ kind, level, title, text, remedy, path, query }) => {
+    const toDo = remedy !== undefined && h('p', {}, h('strong', {}, 'To do: '), withCommands(remedy));
+    const more = hasLinks && path && h('a', { href: address(path, query) }, 'Details');
+    const heading = h('h2', {}, mark(level, title));
+    return h('li', { class: level, 'data-kind': kind }, heading, h('p', {}, withCommands(text)), toDo, more);
   });
 }

@@ -12,6 +12,11 @@ import { plain } from './dom.js';
 import { count, duration, listed, number, sentence } from './format.js';
 import { STORED_PUSHES_FAIL } from './store.js';
 
+/** Headlines for pushes that fail, that may fail, and whose results are not known. */
+export const UNREACHED = 'Some users can’t be reached';
+export const MAY_BE_UNREACHED = 'Some users may be out of reach';
+export const UNCONFIRMED = 'Delivery can’t be confirmed';
+
 /** Age up to which a failure describes the present. */
 const NOW_MS = 60_000;
 
@@ -77,14 +82,16 @@ export function withDelivery(gateways, stats) {
 }
 
 /**
- * Findings about gateways whose users get no pushes.
+ * Findings about gateways and servers whose users get no pushes.
  *
  * @param {Gateway[]} gateways with their state of delivery
  * @returns {Finding[]}
  */
 export function ofDelivery(gateways) {
   const occupied = gateways.filter(({ connections }) => connections > 0);
+  const servers = ofFailingServers(occupied.filter(({ carrier }) => carrier !== undefined));
   const failing = occupied
+    .filter(({ carrier }) => carrier === undefined)
     .flatMap((gateway) => (gateway.failure && !gateway.takesNoPushes ? [ofFailure(gateway, gateway.failure)] : []))
     .sort((one, other) => Number(other.level === 'bad') - Number(one.level === 'bad'));
 
@@ -93,7 +100,26 @@ export function ofDelivery(gateways) {
   const rest = next && { level: next.level, title, text: 'The list of gateways has all of them.', path: ['gateways'] };
 
   const closed = occupied.filter(({ takesNoPushes }) => takesNoPushes);
-  return [...failing.slice(0, NAMED_MAX), ...(rest ? [rest] : []), ...ofClosed(closed), ...ofShared(gateways)];
+  return [...failing.slice(0, NAMED_MAX), ...(rest ? [rest] : []), ...servers, ...ofClosed(closed), ...ofShared(gateways)];
+}
+
+/**
+ * One finding for all servers whose pushes fail, because a broken path to a carrier hits many.
+ *
+ * @param {Gateway[]} servers with their state of delivery
+ * @returns {Finding[]}
+ */
+function ofFailingServers(servers) {
+  const [latest, ...others] = servers
+    .flatMap((server) => (server.failure ? { server, failure: server.failure } : []))
+    .sort((one, other) => one.failure.age_ms - other.failure.age_ms);
+  if (!latest) {
+    return [];
+  }
+
+  const finding = ofFailure(latest.server, latest.failure);
+  const more = others.length === 0 ? '' : `, and those to ${count(others.length, 'more server')}`;
+  return [{ ...finding, title: finding.title + more }];
 }
 
 /**
@@ -109,13 +135,13 @@ function ofFailure({ id, connections, carrier }, { pushes, status, age_ms: age, 
 
   return {
     level: isNow ? 'bad' : 'warn',
-    effect: isNow ? 'Some users can’t be reached' : 'Some users may be out of reach',
+    effect: isNow ? UNREACHED : MAY_BE_UNREACHED,
     title: `Pushes to ${kind} ${plain(id)} ${isNow ? 'fail' : 'failed'}`,
     text:
       `${count(pushes, 'push', 'pushes')} in a row failed. The latest, ${duration(age)} ago from ${from}, ` +
       `${CAUSES[status]?.(kind) ?? status}. The ${kind} has ${count(connections, 'connection')}.`,
     remedy: `Look at the ${kind}, and check that ${from} reaches ${way}.`,
-    path: ['gateways', id],
+    path: [`${kind}s`, id],
   };
 }
 
@@ -139,7 +165,7 @@ function ofClosed(gateways) {
   return [
     {
       level: isNow ? 'bad' : 'warn',
-      effect: isNow ? 'Some users can’t be reached' : 'Some users can’t get pushes',
+      effect: isNow ? UNREACHED : 'Some users can’t get pushes',
       title: `${count(connections, 'connection')} can’t get pushes`,
       text:
         `${isOne ? `Gateway ${names} has` : `The gateways ${names} have`} no deliver_url. ` +
@@ -228,12 +254,14 @@ export function ofOutages(stats, isStoreNamed) {
  *
  * @param {PushStats} stats
  * @param {boolean} isOutageNamed whether another finding explains the pushes that got 503
+ * @param {boolean} isServerNamed whether a finding about servers explains the pushes that failed
  * @returns {Finding[]}
  */
-export function ofCounts(stats, isOutageNamed) {
+export function ofCounts(stats, isOutageNamed, isServerNamed) {
   const inMinute = (/** @type {(keyof PushCounts)[]} */ ...results) => total(stats, results, NOW_MS);
   const missed = inMinute('missed');
   const failed = inMinute('failed', 'unavailable');
+  const unexplained = (isServerNamed ? 0 : inMinute('failed')) + (isOutageNamed ? 0 : inMinute('unavailable'));
   const share = (/** @type {number} */ part) =>
     `${number(part)} of ${count(inMinute('delivered') + missed + failed, 'push', 'pushes')}`;
 
@@ -244,14 +272,14 @@ export function ofCounts(stats, isOutageNamed) {
         level: 'warn',
         effect: 'Most pushes don’t reach their clients',
         title: `Clients missed ${share(missed)} in the last minute`,
-        text: 'Their gateways answer, but the clients had left, read too slowly, or did not acknowledge.',
+        text: 'Their gateways or servers answer, but the clients had left, read too slowly, or did not acknowledge.',
         remedy: 'Send a test push to such a user: its result names the reason.',
       },
-    (isOutageNamed ? inMinute('failed') : failed) > 0 &&
+    unexplained > 0 &&
       stats.failing.length === 0 && {
         level: 'warn',
         title: `${share(failed)} failed in the last minute`,
-        text: 'No gateway fails now. The senders got an error or the outcome “failed” or “partial”.',
+        text: 'No gateway or server fails now. The senders got an error or the outcome “failed” or “partial”.',
       },
   ];
   return findings.filter((finding) => finding !== false);
@@ -261,18 +289,18 @@ export function ofCounts(stats, isOutageNamed) {
  * Finding about results that are missing.
  *
  * @param {PushStats | Error} stats
- * @param {string[]} unreported processes that run, and report no results
+ * @param {string[]} unreported processes that run, and lack some report
  * @returns {Finding[]}
  */
 export function ofUnknown(stats, unreported) {
-  const effect = 'Delivery can’t be confirmed';
+  const effect = UNCONFIRMED;
   const title = 'Results of pushes are missing';
   if (stats instanceof Error) {
     return [{ level: 'warn', effect, title, text: sentence(stats.message) }];
   }
 
-  const names = listed(unreported.map(plain));
+  const names = listed(unreported.filter((name) => stats.unknown.includes(name)).map(plain));
   const text = `No report came from ${names}, so this page does not see the pushes that services send there.`;
   const remedy = `Upgrade ${names} to the release of this console. If that is done, check the network path there.`;
-  return unreported.length === 0 ? [] : [{ level: 'warn', effect, title, text, remedy }];
+  return names === '' ? [] : [{ level: 'warn', effect, title, text, remedy }];
 }

@@ -4,6 +4,7 @@ mod browser;
 mod calls;
 mod custom;
 mod messages;
+mod servers;
 mod settings;
 mod users;
 mod verdict;
@@ -123,6 +124,7 @@ async fn a_key_shows_what_it_allows_and_its_end_leads_back_to_the_form() {
         "Overview",
         "Directory nodes",
         "Gateways",
+        "Servers",
         "Users",
         "Topics",
         "Changes",

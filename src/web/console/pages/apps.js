@@ -3,6 +3,7 @@ import { appEvents, cached, change, get, path, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { checkbox, field, h, name } from '../dom.js';
 import { count, number } from '../format.js';
+import { byKind } from '../health.js';
 import { mark } from '../marks.js';
 import { secret } from '../secret.js';
 import { table } from '../table.js';
@@ -167,7 +168,7 @@ function create(show) {
 function update(app) {
   return confirm({
     title: `Change the app ${app.id}`,
-    effect: ['The settings apply at once. An app that is not served loses its clients.'],
+    effect: ['The settings apply at once. An app that is not served loses its clients, and its servers are cut off.'],
     verb: 'Save',
     fields: settingFields(app),
     run: async (form) => {
@@ -200,9 +201,11 @@ function rotate({ id }, show) {
  */
 function remove({ id }, stats) {
   const clients = stats ? count(stats.connections, 'connection') : 'connections';
+  const servers = byKind(stats?.gateways ?? []).servers.length;
+  const cut = servers === 0 ? '' : ` It cuts off ${count(servers, 'server')}.`;
   return confirm({
     title: `Remove the app ${id}?`,
-    effect: [`This closes its ${clients}, and removes its keys and webhooks. That can’t be undone.`],
+    effect: [`This closes its ${clients}, and removes its keys and webhooks.${cut} That can’t be undone.`],
     verb: 'Remove the app',
     isHarmful: true,
     run: async () => {

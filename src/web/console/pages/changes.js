@@ -2,7 +2,10 @@
 import { reach, reachesAll } from '../access.js';
 import { address, field, fill, h, link, name, plain } from '../dom.js';
 import { number, time } from '../format.js';
+import { sessionLink } from '../links.js';
 import { follow } from '../live.js';
+import { isEndOfServer } from '../losses.js';
+import { causeInWords } from '../servers.js';
 import { table } from '../table.js';
 
 /** @typedef {import('../bodies.js').Change} Change */
@@ -22,7 +25,7 @@ const KINDS = {
   all: '',
   'users online and offline': 'user.online,user.offline',
   connections: 'connection.opened,connection.closed',
-  gateways: 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
+  'gateways and servers': 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
   topics: 'topic.joined,topic.left',
 };
 
@@ -36,11 +39,7 @@ export function changeColumns(without = []) {
   /** @type {Column[]} */
   const columns = [
     { title: 'Time', kind: 'line', cell: ({ at }) => time(at) },
-    {
-      title: 'Change',
-      narrow: 'bare',
-      cell: ({ type, reason }) => (reason === undefined ? type : `${type} (${plain(reason)})`),
-    },
+    { title: 'Change', narrow: 'bare', cell: changeInWords },
     {
       title: 'User',
       kind: 'wide',
@@ -48,11 +47,36 @@ export function changeColumns(without = []) {
       cell: ({ user, topic }) =>
         user === undefined ? topic !== undefined && ['topic ', name(topic)] : link(['users', user], name(user)),
     },
-    { title: 'Gateway', narrow: 'bare', cell: ({ gateway }) => gateway !== undefined && name(gateway) },
+    { title: 'Gateway or server', narrow: 'bare', cell: ({ gateway }) => gateway !== undefined && sessionLink(gateway) },
     { title: 'Connection', kind: 'line', narrow: 'hidden', cell: ({ connection }) => connection },
     { title: 'Revision', kind: 'number', narrow: 'hidden', cell: ({ revision }) => revision },
   ];
   return without.length === 0 ? columns : columns.filter(({ title }) => title !== 'User');
+}
+
+/**
+ * Type of a change with its cause, which is more exact than its reason.
+ *
+ * @param {Change} change
+ */
+function changeInWords(change) {
+  const { type, reason, cause } = change;
+  if (cause !== undefined) {
+    return `${type} (${isEndOfServer(change) ? 'server: ' : ''}${causeInWords(cause)})`;
+  }
+  return reason === undefined ? type : `${type} (${plain(reason)})`;
+}
+
+/**
+ * Gives the cause of a server's end to the connections that have ended with the server.
+ *
+ * @param {Change} change
+ * @param {Change | undefined} end
+ * @returns {Change}
+ */
+function withCause(change, end) {
+  const isPart = change.type === 'connection.closed' && change.revision === end?.revision && change.gateway === end.gateway;
+  return isPart && end.cause !== undefined ? { ...change, cause: end.cause } : change;
 }
 
 /** @type {import('../app.js').PageFunction} */
@@ -86,6 +110,8 @@ export function page({ query, signal }) {
 
   /** @type {Change[]} */
   let rows = [];
+  /** @type {Change | undefined} */
+  let lastServerEnd;
   let inSecond = { since: performance.now(), count: 0 };
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   let drawing;
@@ -104,8 +130,11 @@ export function page({ query, signal }) {
 
   /** @param {Change} change */
   function onChange(change) {
+    if (isEndOfServer(change)) {
+      lastServerEnd = change;
+    }
     if (change.type !== 'progress') {
-      rows = [change, ...rows.slice(0, SHOWN - 1)];
+      rows = [withCause(change, lastServerEnd), ...rows.slice(0, SHOWN - 1)];
       inSecond.count += 1;
     }
 

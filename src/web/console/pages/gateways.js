@@ -1,12 +1,14 @@
-/** Gateways with their connections and leases. */
+/** Gateways with their connections, streams and leases. */
 import { cached } from '../api.js';
 import { field, fill, h, link, name, plain } from '../dom.js';
 import { ago, count, duration, number, time } from '../format.js';
-import { byKind, silence, stateOf } from '../health.js';
+import { byAttention, byKind, silence, stateOf } from '../health.js';
+import { serversLink, sessionLink } from '../links.js';
 import { repeat } from '../live.js';
 import { followGateways } from '../losses.js';
 import { stateMark } from '../marks.js';
 import { readPushes, withDelivery } from '../pushes.js';
+import { causeInWords } from '../servers.js';
 import { table } from '../table.js';
 
 /** @typedef {import('../bodies.js').Change} Change */
@@ -29,9 +31,6 @@ const STATES = [
   'serving',
 ];
 
-/** Order of names in which gw-2 comes before gw-10. */
-const BY_NAME = new Intl.Collator('en', { numeric: true });
-
 /** Table of gateways. */
 export function gatewayTable() {
   return table({
@@ -39,46 +38,52 @@ export function gatewayTable() {
     key: (/** @type {Gateway} */ gateway) => gateway.id,
     empty: 'No gateway is registered.',
     columns: [
-      { title: 'Gateway', kind: 'wide', cell: nameCell },
+      { title: 'Gateway', kind: 'wide', cell: ({ id }) => link(['gateways', id], name(id)) },
       { title: 'State', narrow: 'bare', cell: (gateway) => stateMark(stateOf(gateway)) },
       { title: 'Connections', kind: 'number', cell: (row) => number(row.lostAt ? null : row.connections) },
+      { title: 'Streams', kind: 'number', cell: streamsCell },
       { title: 'Lease', narrow: 'hidden', cell: lease },
     ],
   });
 }
 
 /** @param {Gateway} gateway */
-function nameCell({ id, carrier }) {
-  const kind = carrier !== undefined && h('span', { class: 'facts' }, ' your server, carried by ', name(carrier));
-  return [link(['gateways', id], name(id)), kind];
+function streamsCell({ id, streams }) {
+  return streams ? serversLink({ carrier: id }, number(streams)) : number(streams);
 }
 
 /**
- * Number of gateways in words, with that of the user's own servers if there are any.
+ * Numbers of gateways and of the servers that they carry, each with their connections.
  *
  * @param {Gateway[]} all
  */
-function countOf(all) {
+function totalsInWords(all) {
+  /** @type {(sessions: Gateway[], noun: string) => string} */
+  const total = (sessions, noun) => {
+    const connections = sessions.reduce((sum, session) => sum + session.connections, 0);
+    return `${count(sessions.length, noun)} with ${count(connections, 'connection')}`;
+  };
+
   const { gateways, servers } = byKind(all);
-  const own = servers.length === 0 ? '' : ` and ${count(servers.length, 'server')} of your own`;
-  return `${count(gateways.length, 'gateway')}${own}`;
+  const streams = servers.length === 0 ? '' : ` The streams lead to ${total(servers, 'server')}.`;
+  return `${total(gateways, 'gateway')}.${streams}`;
 }
 
 /**
- * Live and lost gateways in the order in which they need attention, then by name. Their order does
- * not depend on numbers that change all the time.
+ * Live and lost gateways with their streams, in the order in which they need attention.
  *
- * @param {Gateway[]} live
+ * @param {Gateway[]} live sessions of gateways and servers
  * @param {PushStats | Error | null} pushes
  * @param {Loss[]} losses
  */
 export function gatewayRows(live, pushes, losses) {
   const lost = losses.filter(({ isBack }) => !isBack).map(lostRow);
-  const gateways = [...new Map([...lost, ...withDelivery(live, pushes)].map((row) => [row.id, row])).values()];
+  const { gateways, servers } = byKind(live);
+  const carried = Map.groupBy(servers, ({ carrier }) => carrier);
+  const running = withDelivery(gateways, pushes).map((row) => ({ ...row, streams: carried.get(row.id)?.length ?? 0 }));
 
-  const rank = { bad: 0, warn: 1, good: 2 };
-  const rankOf = (/** @type {Gateway} */ gateway) => rank[stateOf(gateway).level];
-  return gateways.toSorted((a, b) => rankOf(a) - rankOf(b) || BY_NAME.compare(a.id, b.id));
+  const rows = new Map([...lost, ...running].map((row) => [row.id, row]));
+  return byAttention([...rows.values()], stateOf, ({ id }) => id);
 }
 
 /**
@@ -93,7 +98,7 @@ function lostRow({ gateway: id, at }) {
 /**
  * Lease in words. They change only with the state, so a table of healthy gateways stands still.
  *
- * @param {Gateway} gateway
+ * @param {Pick<Gateway, 'lease_ms' | 'lease_remaining_ms' | 'lostAt'>} gateway
  */
 export function lease(gateway) {
   const late = silence(gateway);
@@ -124,13 +129,13 @@ const CAUSES = {
 };
 
 /**
- * Event of a gateway, for a list.
+ * Event of a gateway or a server, for a list.
  *
  * @param {Change} change
  */
-export function eventItem({ type, gateway = '', at, reason = '' }) {
-  const cause = CAUSES[reason] ?? plain(reason);
-  const text = [link(['gateways', gateway], name(gateway)), ` ${WORDS[type] ?? type}`, cause !== '' && `: ${cause}`];
+export function eventItem({ type, gateway = '', at, reason = '', cause }) {
+  const why = cause === undefined ? (CAUSES[reason] ?? plain(reason)) : causeInWords(cause);
+  const text = [sessionLink(gateway), ` ${WORDS[type] ?? type}`, why !== '' && `: ${why}`];
   return h('li', {}, time(at), h('span', {}, text));
 }
 
@@ -161,7 +166,7 @@ export function page({ signal }) {
     try {
       const { body } = /** @type {{ body: Stats }} */ (await cached('v1/stats?all_apps=true', signal));
       live = body.gateways;
-      fill(facts, `${countOf(live)} with ${count(body.connections, 'connection')}.`);
+      fill(facts, totalsInWords(live));
       show();
     } catch (error) {
       if (!signal.aborted) {

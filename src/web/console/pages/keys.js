@@ -3,17 +3,20 @@ import { current, keyPolicy } from '../access.js';
 import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { checkbox, field, h, name, plain } from '../dom.js';
-import { time } from '../format.js';
+import { count, listed, sentence, time } from '../format.js';
+import { serversLink } from '../links.js';
 import { secret } from '../secret.js';
+import { followServers, readServers, serversInWords } from '../servers.js';
 import { table } from '../table.js';
 
 /** @typedef {import('../bodies.js').Key} Key */
+/** @typedef {import('../bodies.js').ServerList} ServerList */
 
 const ROLES = {
   read: 'lookups, watches and the state of the cluster',
   push: 'pushes; with read also stored messages',
   control: 'disconnects, bans, drains, webhooks, and deletion of stored messages',
-  gateway: 'custom gateways',
+  gateway: 'your own servers, and custom gateways',
   admin: 'everything',
 };
 
@@ -26,6 +29,11 @@ const POLICIES = {
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ signal }) {
+  /** @type {Key[] | null} */
+  let rows = null;
+  /** @type {ServerList | Error | null} */
+  let servers = null;
+
   const made = h('div', { role: 'status' });
   const keys = table({
     caption: 'Keys',
@@ -35,6 +43,7 @@ export function page({ signal }) {
       { title: 'Name', kind: 'wide', cell: (key) => name(fullName(key)) },
       { title: 'Roles', cell: (key) => key.roles.join(', ') },
       { title: 'Reaches', kind: 'wide', cell: reaches },
+      { title: 'Used by', kind: 'wide', cell: (key) => servers && usage(key, servers) },
       { title: 'Created', cell: (key) => time(key.created) },
       { title: 'Expires', cell: (key) => (key.expires === null ? 'never' : time(key.expires)) },
       { title: 'Action', kind: 'action', cell: revokeButton },
@@ -44,9 +53,11 @@ export function page({ signal }) {
   async function refresh() {
     try {
       const { body } = /** @type {{ body: { keys: Key[] } }} */ (await cached('v1/keys', signal));
-      keys.show(body.keys);
+      rows = body.keys;
+      keys.show(rows);
     } catch (error) {
       if (!signal.aborted) {
+        rows = null;
         keys.fail(error);
       }
     }
@@ -62,17 +73,86 @@ export function page({ signal }) {
   /** @param {Key} key */
   function revokeButton(key) {
     const id = fullName(key);
-    const ask = () => void after(revoke(key));
+    const ask = () => void after(revoke(key, signal));
     return h('button', { type: 'button', onclick: ask, 'aria-label': `Revoke ${plain(id)}` }, 'Revoke');
   }
 
   const show = (/** @type {string} */ text) => made.replaceChildren(secret('The new key', text));
   const ask = () => void after(create(show));
   void refresh();
+  followServers(signal, (now) => {
+    servers = now;
+    if (rows) {
+      keys.show(rows);
+    }
+  });
 
   const policy = POLICIES[keyPolicy()];
   const add = h('button', { type: 'button', class: 'main', onclick: ask }, 'Create a key …');
-  return { title: 'Keys', content: [policy && h('p', { class: 'notice warn' }, policy), add, made, keys.element] };
+  const warning = policy && h('p', { class: 'notice warn' }, policy);
+  const note = h('p', { class: 'facts' }, '“Used by” counts servers on streams, and no requests by HTTP.');
+  return { title: 'Keys', content: [warning, add, made, keys.element, note] };
+}
+
+/** @param {Key} key */
+function opensStreams({ roles }) {
+  return roles.includes('gateway') || roles.includes('admin');
+}
+
+/**
+ * Servers that use a key, and those that may use it, because their carriers don't report.
+ *
+ * @param {Key} key
+ * @param {ServerList} list
+ */
+function usersOf(key, { servers }) {
+  const reached = servers.filter(({ app }) => key.app === undefined || key.app === app);
+  return {
+    certain: reached.filter((server) => server.key === fullName(key)),
+    possible: reached.filter((server) => server.key === null && server.remote === null),
+  };
+}
+
+/**
+ * @param {Key} key
+ * @param {ServerList | Error} list
+ */
+function usage(key, list) {
+  if (!opensStreams(key)) {
+    return null;
+  }
+  if (list instanceof Error) {
+    return 'not known';
+  }
+
+  const { certain, possible } = usersOf(key, list);
+  if (certain.length === 0) {
+    return possible.length === 0 ? 'no server' : 'not known';
+  }
+  const words = h('span', { class: 'payload' }, serversInWords(certain));
+  return [serversLink({ key: fullName(key) }, words), possible.length > 0 && ', and perhaps more'];
+}
+
+/**
+ * Paragraphs about the servers that lose their streams with a key.
+ *
+ * @param {Key} key
+ * @param {ServerList | Error} list
+ */
+function cutOff(key, list) {
+  if (list instanceof Error) {
+    return [h('p', { class: 'notice warn' }, `It is not known which servers use the key. ${sentence(list.message)}`)];
+  }
+
+  const { certain, possible } = usersOf(key, list);
+  const carriers = listed([...new Set(possible.map(({ carrier }) => plain(carrier)))]);
+  const harm = `This cuts off ${serversInWords(certain)}. Their users get no pushes until the servers have another key.`;
+  const doubt = `${count(possible.length, 'server')} at ${carriers} may use the key: no report names their keys.`;
+  return [
+    certain.length > 0 && h('p', { class: 'notice bad' }, harm),
+    possible.length > 0 && h('p', { class: 'notice warn' }, doubt),
+    certain.length + possible.length === 0 && h('p', {}, 'No server has a stream with this key.'),
+  ];
 }
 
 /** @param {Key} key */
@@ -129,13 +209,22 @@ function fullName({ app, name }) {
   return app === undefined ? name : `${app}/${name}`;
 }
 
-/** @param {Key} key */
-function revoke(key) {
+/**
+ * @param {Key} key
+ * @param {AbortSignal} signal
+ */
+async function revoke(key, signal) {
+  const servers = opensStreams(key) ? cutOff(key, await readServers(signal)) : [];
+  // The user may have left the page, or pressed a button again, during the read.
+  if (signal.aborted || document.querySelector('dialog')) {
+    return false;
+  }
+
   const id = fullName(key);
   const own = current()?.name === id ? ' It is the key that you use now, so you are signed out.' : '';
   return confirm({
     title: `Revoke the key ${plain(id)}?`,
-    effect: [`Every request with this key is refused from now on. That can’t be undone.${own}`],
+    effect: [h('p', {}, `Every request with this key is refused from now on. That can’t be undone.${own}`), ...servers],
     verb: 'Revoke the key',
     isHarmful: true,
     run: async () => {

@@ -2,16 +2,18 @@
 import { can, reach, reachesAll } from '../access.js';
 import { ApiError, cached, get } from '../api.js';
 import { curves } from '../curves.js';
-import { failure, fill, h, link } from '../dom.js';
+import { fact, failure, fill, h, link } from '../dom.js';
 import { number } from '../format.js';
 import * as health from '../health.js';
 import { repeat } from '../live.js';
-import { followGateways } from '../losses.js';
+import { followGateways, withoutServers } from '../losses.js';
 import { findingList, mark } from '../marks.js';
 import { readPushes } from '../pushes.js';
+import { followServers } from '../servers.js';
 import { followStore, storeFacts } from '../store.js';
 import { eventItem, gatewayRows, gatewayTable } from './gateways.js';
 import { nodeTable } from './nodes.js';
+import { applicationRows, applicationTable } from './servers.js';
 
 /** @typedef {import('../bodies.js').Cluster} Cluster */
 /** @typedef {import('../bodies.js').Stats} Stats */
@@ -23,8 +25,8 @@ const REFRESH_MS = 2000;
 /** Time between two looks at what changes slowly. */
 const SLOW_MS = 15_000;
 
-/** Gateways on this page, the worst first. */
-const GATEWAYS = 8;
+/** Gateways on this page, and applications, the worst first. */
+const ROWS = 8;
 
 const LOOKING = 'Looking at the cluster …';
 
@@ -37,6 +39,9 @@ export function page({ signal }) {
   const nodes = nodeTable();
   const storeLine = h('p', { class: 'facts' }, 'Loading …');
   const gateways = gatewayTable();
+  const applications = applicationTable();
+  const fleet = part('Your servers', applications.element, link(['servers'], 'All servers'));
+  fleet.hidden = true;
   const events = h('ol', { class: 'events' });
 
   /** @type {import('../losses.js').GatewayHistory} */
@@ -45,6 +50,8 @@ export function page({ signal }) {
   let pushes = null;
   /** @type {import('../bodies.js').MessageStore | Error | null} */
   let store = null;
+  /** @type {import('../bodies.js').ServerList | Error | null} */
+  let servers = null;
   /** @type {Finding[]} */
   let webhooks = [];
   /** @type {health.Snapshot | null} */
@@ -61,7 +68,7 @@ export function page({ signal }) {
         fill(totals, tiles(body));
       }
 
-      const unreported = health.unreported({ cluster, stats: body }, pushes);
+      const unreported = health.unreported({ cluster, stats: body }, pushes, servers);
       const now = { cluster, stats: body, ageMs, unreported, ...process };
       seen = health.settled(now, last);
       last = now;
@@ -77,17 +84,19 @@ export function page({ signal }) {
 
   function judge() {
     if (last?.stats) {
-      gateways.show(gatewayRows(health.gatewaysOf(last), pushes, history.losses).slice(0, GATEWAYS));
+      gateways.show(gatewayRows(health.gatewaysOf(last), pushes, history.losses).slice(0, ROWS));
+      fill(events, history.isCurrent && withoutServers(history.events, last.stats).slice(0, 10).map(eventItem));
     }
 
     if (seen && last) {
-      const found = health.judge(seen, pushes, store, history.isCurrent ? history.losses : [], webhooks);
+      const found = health.judge(seen, pushes, store, history.isCurrent ? history.losses : [], webhooks, servers);
       const { level, text } = health.verdict(found, reachesAll() ? 'Everybody can be reached' : 'The directory works');
 
       // Bad news need no confirmation by the other sources.
-      const isSure = level === 'bad' || (store !== null && (!reachesAll() || (pushes !== null && history.isCurrent)));
+      const hasAll = pushes !== null && servers !== null && history.isCurrent;
+      const isSure = level === 'bad' || (store !== null && (!reachesAll() || hasAll));
       // Headline and cards wait until the next snapshots show why a report is missing.
-      const isOpen = health.unreported(last, pushes).length > seen.unreported.length;
+      const isOpen = health.unreported(last, pushes, servers).length > seen.unreported.length;
       if (level === 'bad' || !isOpen) {
         fill(verdict, isSure ? mark(level, text) : LOOKING);
         fill(findings, findingList(found, true));
@@ -107,7 +116,7 @@ export function page({ signal }) {
     const why = h(
       'p',
       { class: 'notice' },
-      `${reach()} So this page shows the directory nodes, but no totals, pushes and gateways.`,
+      `${reach()} So this page shows the directory nodes, but no totals, pushes, gateways and servers.`,
     );
     return { title: 'Overview', content: [verdict, findings, why, ...directory] };
   }
@@ -115,7 +124,14 @@ export function page({ signal }) {
   followGateways(signal, (now) => {
     history = now;
     judge();
-    fill(events, now.events.slice(0, 10).map(eventItem));
+  });
+  followServers(signal, (now) => {
+    const rows = now instanceof Error ? [] : applicationRows(now);
+    applications.show(rows.slice(0, ROWS));
+    fleet.hidden = rows.length === 0;
+
+    servers = now;
+    judge();
   });
   void repeat(REFRESH_MS, signal, async () => {
     pushes = await readPushes(signal);
@@ -128,8 +144,8 @@ export function page({ signal }) {
   });
 
   const all = link(['gateways'], 'All gateways');
-  const content = [verdict, findings, totals, part('Pushes', rates), part('Gateways', gateways.element, all)];
-  return { title: 'Overview', content: [...content, ...directory, part('Latest events', events)] };
+  const content = [verdict, findings, totals, part('Pushes', rates), fleet, part('Gateways', gateways.element, all)];
+  return { title: 'Overview', content: [...content, ...directory, part('Latest events of gateways', events)] };
 }
 
 /**
@@ -153,7 +169,7 @@ function tiles(stats) {
   if (kinds?.servers.length) {
     values.splice(-1, 0, ['Your servers', kinds.servers.length]);
   }
-  return values.map(([title, value]) => h('div', {}, h('dt', {}, title), h('dd', {}, number(value))));
+  return values.map(([title, value]) => fact(title, number(value)));
 }
 
 /**

@@ -3,8 +3,9 @@ import { can, reachesAll } from '../access.js';
 import { ApiError, cached, change, parseExactly, path, send } from '../api.js';
 import { TEST_EVENT, testClient } from '../client.js';
 import { confirm } from '../confirm.js';
-import { failure, field, fill, h, link, name, plain } from '../dom.js';
+import { failure, field, fill, h, name, plain } from '../dom.js';
 import { count, number } from '../format.js';
+import { sessionLink } from '../links.js';
 import { mark } from '../marks.js';
 import { table } from '../table.js';
 
@@ -21,10 +22,10 @@ const MEANINGS = {
   written: 'the message is in the socket',
   queued: 'the client is disconnected, and gets the message if it resumes',
   gone: 'the connection has ended',
-  fenced: 'the gateway must not serve the connection now',
+  fenced: 'the gateway or server must not serve the connection now',
   slow: 'the client read too slowly, and the connection was closed',
   refused: 'the client rejects this message',
-  unreachable: 'the gateway was not reached',
+  unreachable: 'the gateway or server was not reached',
   timeout: 'no result in time; the message may still arrive',
 };
 
@@ -177,7 +178,7 @@ function outcome({ outcome: all, delivered, failed, queued = 0, results = [], po
     empty: 'The answer names no connection.',
     columns: [
       { title: 'Connection', cell: (row) => row.connection },
-      { title: 'Gateway', cell: (row) => gatewayName(row.gateway) },
+      { title: 'Gateway or server', cell: (row) => sessionLink(row.gateway) },
       {
         title: 'Result',
         kind: 'wide',
@@ -214,11 +215,6 @@ function presence(offline) {
 function meaning(status) {
   const text = MEANINGS[/** @type {keyof typeof MEANINGS} */ (status)];
   return text === undefined ? status : `${status}: ${text}`;
-}
-
-/** @param {string} gateway */
-function gatewayName(gateway) {
-  return reachesAll() && can('read') ? link(['gateways', gateway], name(gateway)) : name(gateway);
 }
 
 /** @type {import('../app.js').PageFunction} */
@@ -344,7 +340,7 @@ function answered({ reply, error, connection, gateway }, elapsed) {
   const word = error ? mark('bad', 'error of the handler') : mark('good', 'reply');
   const value = error ? error.data : reply;
   return [
-    h('p', { class: 'state' }, word, ` in ${elapsed} from ${connection} at `, gatewayName(gateway)),
+    h('p', { class: 'state' }, word, ` in ${elapsed} from ${connection} at `, sessionLink(gateway)),
     error && h('p', {}, h('code', {}, name(error.code)), error.message !== '' && [': ', name(error.message)]),
     value !== undefined && h('p', { class: 'answer' }, h('code', { class: 'payload' }, plain(JSON.stringify(value)))),
   ];

@@ -60,7 +60,7 @@ export function page({ names: [topic], query, signal }) {
     columns: [
       { title: 'Topic', kind: 'wide', cell: (row) => link(['topics', row.topic], name(row.topic)) },
       { title: 'Subscribers', kind: 'number', cell: (row) => number(row.connections) },
-      { title: 'Gateways', kind: 'number', cell: (row) => number(row.gateways) },
+      { title: 'Gateways and servers', kind: 'number', cell: (row) => number(row.gateways) },
     ],
   });
   const note = h('p', { class: 'facts' }, `Up to ${LIMIT} topics, those with the most subscribers first.`);
@@ -113,10 +113,8 @@ function one(topic, signal) {
         gateways,
         at_least: more,
       } = /** @type {{ connections: number, gateways: string[], at_least: boolean }} */ (body);
-      fill(
-        facts,
-        `${more ? 'At least ' : ''}${count(connections, 'subscriber')} at ${count(gateways.length, 'gateway')}.`,
-      );
+      const places = count(gateways.length, 'gateway or server', 'gateways or servers');
+      fill(facts, `${more ? 'At least ' : ''}${count(connections, 'subscriber')} at ${places}.`);
     })
     .catch((error) => {
       if (!signal.aborted) {

@@ -1,14 +1,15 @@
-/** One user: connections, topics, stored messages, ban, history, and what can be done. */
+/** One user: state, connections, topics, stored messages, history, and what can be done. */
 import { can, reachesAll } from '../access.js';
-import { cached, change, exact, get, path } from '../api.js';
+import { change, exact, path } from '../api.js';
 import { confirm } from '../confirm.js';
-import { address, failure, field, fill, h, link, name, plain, short } from '../dom.js';
-import { ago, count, listed, number, time } from '../format.js';
+import { diagnose } from '../diagnosis.js';
+import { address, failure, field, fill, h, link, name, short } from '../dom.js';
+import { count, number } from '../format.js';
 import { follow, repeat } from '../live.js';
-import { mark } from '../marks.js';
 import { messageSection } from '../messages.js';
 import { table } from '../table.js';
 import { changeColumns } from './changes.js';
+import { userState } from './user-state.js';
 import { connectionColumns, connectionList, disconnectButton } from './users.js';
 
 /** @typedef {import('../bodies.js').Ban} Ban */
@@ -23,12 +24,14 @@ const HISTORY = 200;
 /** Time in which several changes cause one refresh. */
 const TOGETHER_MS = 200;
 
-/** Time between two reads of the topics. The stream of changes has no subscriptions of users. */
-const TOPICS_MS = 3000;
+/** Time between two reads. The stream of changes has no subscriptions, bans or stalls. */
+const REFRESH_MS = 3000;
+
+const NOT_KNOWN = 'Not known.';
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ names: [user = ''], signal }) {
-  const state = h('div', { class: 'state', role: 'status' }, 'Looking …');
+  const state = h('div', { class: 'state' }, 'Looking …');
   const actions = h('div', { class: 'buttons' });
   const act = {
     title: 'Action',
@@ -49,51 +52,65 @@ export function page({ names: [user = ''], signal }) {
   });
 
   const served = h('section', {}, h('h2', {}, 'Connections'), connections.element);
-  const topics = topicSection(user, signal);
+  const topics = topicSection();
   const similar = h('section', { hidden: true });
 
   /** Number of connections now, for listeners that stay. */
   let open = 0;
 
+  /** Numbers of the latest read, and of the one that is shown. Reads can overtake each other. */
+  let begun = 0;
+  let shown = 0;
+
   async function refresh() {
+    begun += 1;
+    const own = begun;
+
     try {
       const { body, isExact } = /** @type {{ body: User, isExact: boolean }} */ (
         await exact(path`v1/users/${user}`, signal)
       );
-      const ban = await banOf(user, signal);
-
-      open = body.connections.length;
-      fill(state, summary(body, isExact, ban));
-      fill(
-        actions,
-        buttons(user, () => open, ban, refresh),
-      );
-      connections.show(body.connections);
-
-      served.hidden = !body.online;
-      topics.hidden = !body.online;
-      similar.hidden = body.online || !reachesAll();
-      if (!similar.hidden && !similar.hasChildNodes()) {
-        const { element } = connectionList({ search: user }, 'There is none.', signal);
-        similar.append(h('h2', {}, 'Online users whose ids begin like this'), element);
+      const diagnosis = await diagnose(body, signal);
+      if (own > shown) {
+        shown = own;
+        fill(state, userState(body, isExact, diagnosis));
+        show(body, diagnosis);
       }
-
-      const { events } = /** @type {{ events: Change[] }} */ (
-        await get(path`v1/users/${user}/history?consistency=cached`, signal)
-      );
-      history.show(events.toReversed().slice(0, HISTORY));
     } catch (error) {
       if (!signal.aborted) {
         fill(state, failure(error));
-        connections.show([]);
-        history.show([]);
+        connections.show([], NOT_KNOWN);
+        history.show([], NOT_KNOWN);
       }
+    }
+  }
+
+  /**
+   * @param {User} body
+   * @param {import('../diagnosis.js').Diagnosis} diagnosis
+   */
+  function show(body, { history: past, topics: subscribed }) {
+    open = body.connections.length;
+    fill(
+      actions,
+      buttons(user, () => open, past?.ban ?? null, refresh),
+    );
+    connections.show(body.connections);
+    topics.show(subscribed);
+    history.show(past ? historyRows(past) : [], past ? undefined : NOT_KNOWN);
+
+    served.hidden = !body.online;
+    topics.element.hidden = !body.online;
+    similar.hidden = body.online || !reachesAll();
+    if (!similar.hidden && !similar.hasChildNodes()) {
+      const { element } = connectionList({ search: user }, 'There is none.', signal);
+      similar.append(h('h2', {}, 'Online users whose ids begin like this'), element);
     }
   }
 
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   let soon;
-  void refresh();
+  void repeat(REFRESH_MS, signal, refresh);
   void follow({ user }, signal, {
     onChange: ({ type }) => {
       if (type !== 'progress') {
@@ -105,17 +122,26 @@ export function page({ names: [user = ''], signal }) {
 
   const past = h('section', {}, h('h2', {}, 'History'), history.element);
   const messages = messageSection('users', user, signal);
-  return { title: user, content: [state, actions, served, topics, messages, similar, past] };
+  return { title: user, content: [state, actions, served, topics.element, messages, similar, past] };
 }
 
 /**
- * Section with the topics of a user, which stays current.
+ * Latest events, the newest first. The last end of a connection gets its exact cause.
  *
- * @param {string} user
- * @param {AbortSignal} signal
+ * @param {import('../bodies.js').UserHistory} history
+ * @returns {Change[]}
  */
-function topicSection(user, signal) {
-  const note = h('p', { class: 'facts' });
+function historyRows({ events, last_end: end }) {
+  const latest = events.toReversed().slice(0, HISTORY);
+  return latest.map((event) =>
+    end && event.type === 'connection.closed' && event.connection === end.connection
+      ? { ...event, cause: end.cause }
+      : event,
+  );
+}
+
+/** Section with the topics of a user. */
+function topicSection() {
   const topics = table({
     caption: 'Topics',
     key: (/** @type {UserTopics['topics'][number]} */ row) => row.topic,
@@ -126,66 +152,12 @@ function topicSection(user, signal) {
     ],
   });
 
-  void repeat(TOPICS_MS, signal, async () => {
-    try {
-      const { body } = /** @type {{ body: UserTopics }} */ (await cached(path`v1/users/${user}/topics`, signal));
-      const isWhole = body.unknown.length === 0;
-      topics.show(body.topics, isWhole ? undefined : 'No subscription is known.');
-      const why = 'Gateways that are silent, of an earlier release, or custom without a stream don’t name them.';
-      fill(note, !isWhole && `Topics at ${listed(body.unknown.map(plain))} are missing. ${why}`);
-    } catch (error) {
-      if (!signal.aborted) {
-        topics.fail(error);
-      }
-    }
-  });
-
-  return h('section', {}, h('h2', {}, 'Topics'), note, topics.element);
-}
-
-/**
- * @param {User} user
- * @param {boolean} isExact
- * @param {Ban | null} ban
- */
-function summary({ online, connections, last_seen: seen }, isExact, ban) {
-  const banned =
-    ban &&
-    h(
-      'p',
-      {},
-      mark('bad', 'banned'),
-      ' until ',
-      ban.until === null ? 'the ban is lifted' : time(ban.until),
-      ban.reason !== null && [': ', name(ban.reason)],
-    );
-
-  const last = seen === null ? '' : `, last connected ${ago(seen)}`;
-  const now = online
-    ? mark('good', `online with ${count(connections.length, 'connection')}`)
-    : mark('warn', `offline${last}`);
-  const old =
-    'This is the last known state: the directory has no majority now. Start the silent directory nodes again.';
-  return [h('p', {}, now), banned, !isExact && h('p', { class: 'notice' }, old)];
-}
-
-/**
- * Ban of a user, if the key may know it.
- *
- * @param {string} user
- * @param {AbortSignal} signal
- * @returns {Promise<Ban | null>}
- */
-async function banOf(user, signal) {
-  if (!can('control') || !reachesAll()) {
-    return null;
+  /** @param {UserTopics | null} found */
+  function show(found) {
+    topics.show(found?.topics ?? [], found?.unknown.length === 0 ? undefined : 'No subscription is known.');
   }
 
-  const list = `v1/bans?${new URLSearchParams({ user })}`;
-  const { body } = /** @type {{ body: { bans: Ban[] } }} */ (
-    await exact(list, signal).catch(() => ({ body: { bans: [] } }))
-  );
-  return body.bans.find((ban) => ban.user === user) ?? null;
+  return { element: h('section', {}, h('h2', {}, 'Topics'), topics.element), show };
 }
 
 /**
@@ -212,7 +184,7 @@ function buttons(user, open, ban, refresh) {
     push,
     call,
     open() > 0 && button('Disconnect …', () => disconnect(user, open())),
-    button('Log out …', () => logOut(user, open())),
+    button('Log out …', () => logOut(user)),
     ban ? button('Lift the ban …', () => unban(user)) : button('Ban …', () => askBan(user, open())),
   ];
 }
@@ -242,18 +214,16 @@ function disconnect(user, connections) {
 
 /** @param {string[]} pending */
 export function pendingText(pending) {
-  return pending.length === 0 ? '' : `, ${pending.length} of them not yet, because their gateways do not answer`;
+  return pending.length === 0 ? '' : `, ${pending.length} of them not yet, because their gateways or servers do not answer`;
 }
 
-/**
- * @param {string} user
- * @param {number} connections
- */
-function logOut(user, connections) {
+/** @param {string} user */
+function logOut(user) {
   return confirm({
     title: `Log out ${short(user)}?`,
     effect: [
-      `All tokens issued until now become invalid, and connections with such a token are closed (${connections} now). The user has to sign in again.`,
+      'All tokens issued until now become invalid, and gateways close the connections with such a token. ' +
+        'Your own servers check no such tokens, so disconnect the user there, too.',
     ],
     verb: 'Log out',
     isHarmful: true,

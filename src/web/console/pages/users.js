@@ -4,6 +4,7 @@ import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { address, field, h, link, name, plain, short } from '../dom.js';
 import { time } from '../format.js';
+import { sessionLink } from '../links.js';
 import { pages } from '../table.js';
 
 /** @typedef {import('../bodies.js').Connection} Connection */
@@ -24,17 +25,13 @@ export function connectionColumns(without) {
   /** @type {Column[]} */
   const columns = [
     { title: 'User', kind: 'wide', cell: ({ user = '' }) => link(['users', user], name(user)) },
-    {
-      title: 'Gateway',
-      narrow: 'bare',
-      cell: ({ gateway }) => (reachesAll() ? link(['gateways', gateway], name(gateway)) : name(gateway)),
-    },
+    { title: 'Gateway or server', narrow: 'bare', cell: ({ gateway }) => sessionLink(gateway) },
     { title: 'Connection', kind: 'line', narrow: minor, cell: ({ id }) => id },
     { title: 'Device', narrow: 'bare', cell: ({ device }) => device !== null && name(device) },
     { title: 'Address', kind: 'line', narrow: minor, cell: ({ remote }) => remote },
     { title: 'Connected', kind: 'line', narrow: 'bare', cell: ({ connected_at: at }) => time(at) },
   ];
-  return columns.filter(({ title }) => !without.some((column) => column === title.toLowerCase()));
+  return columns.filter(({ title }) => !without.some((column) => title.toLowerCase().startsWith(column)));
 }
 
 /**

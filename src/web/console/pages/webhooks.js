@@ -17,7 +17,7 @@ const REFRESH_MS = 3000;
 const KINDS = {
   'users online and offline': 'user.online,user.offline',
   'connections and their metadata': 'connection.opened,connection.closed,meta.changed',
-  gateways: 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
+  'gateways and servers': 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
   topics: 'topic.joined,topic.left',
 };
 

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { judge, settled, stateOf, unreported, verdict } from '../health.js';
 import { ofDelivery, withDelivery } from '../pushes.js';
 
-/** @import { Gateway, Member, MessageStore, PushStats } from '../bodies.js' */
+/** @import { Gateway, Member, MessageStore, PushStats, ServerFinding, ServerList } from '../bodies.js' */
 
 const FINE = 'Everybody can be reached';
 
@@ -56,7 +56,34 @@ function snapshot(gateways, results, silent = [], loading = []) {
  * @param {MessageStore | null} [store]
  */
 function findings(gateways, results = {}, silent = [], store = null) {
-  return judge(snapshot(gateways, results, silent), pushes(results), store, [], []);
+  return judge(snapshot(gateways, results, silent), pushes(results), store, [], [], null);
+}
+
+const FLEET = [gateway('gw-1'), gateway('chat', { carrier: 'gw-1' })];
+
+/**
+ * List of servers with findings of these kinds and levels.
+ *
+ * @param {...[string, ServerFinding['level']]} kinds
+ * @returns {ServerList}
+ */
+function servers(...kinds) {
+  const rest = { group: 'chat', app: null, text: '', remedy: '' };
+  const found = kinds.map(([kind, level]) => ({ kind, level, title: kind, ...rest }));
+  return { servers: [], applications: [], ended: [], refused: [], findings: found, window_ms: 0, unknown: [] };
+}
+
+/**
+ * Headline, and the titles of the cards.
+ *
+ * @param {ServerList | Error} list
+ * @param {Gateway[]} [sessions]
+ * @param {Partial<PushStats>} [results]
+ */
+function firstScreen(list, sessions = FLEET, results = {}) {
+  const now = snapshot(sessions, results);
+  const found = judge({ ...now, unreported: unreported(now, list) }, pushes(results), null, [], [], list);
+  return [verdict(found, FINE).text, ...found.map(({ title }) => title)];
 }
 
 /** Store on node 3 that refuses connections. @type {MessageStore} */
@@ -78,7 +105,7 @@ test('a dead node gets one finding, and the headline says that users are reached
 
 test('a loading node gets one finding, and counts for the majority', () => {
   const results = { unknown: ['node 2', 'node 3'] };
-  const found = judge(snapshot([gateway('a')], results, [3], [2]), pushes(results), null, [], []);
+  const found = judge(snapshot([gateway('a')], results, [3], [2]), pushes(results), null, [], [], null);
   assert.deepEqual(
     found.map(({ title }) => title),
     ['Directory node 3 does not answer', 'Node 2 loads its state'],
@@ -132,22 +159,52 @@ test('a missing report counts from the second snapshot on', () => {
 
 test('only a session without a stream needs a deliver_url', () => {
   const results = { without_deliver_url: ['chat'] };
-  assert.deepEqual(findings([gateway('chat', { carrier: 'gw-1' })], results), []);
+  assert.deepEqual(findings(FLEET, results), []);
   assert.match(findings([gateway('chat')], results)[0]?.text ?? '', /^Gateway chat has no deliver_url/);
 });
 
 test('failing pushes to a server on a stream lead to its carrier', () => {
   const failing = [{ gateway: 'chat', pushes: 3, status: 'unreachable', age_ms: 10, process: 'node 2' }];
-  const [finding] = findings([gateway('chat', { carrier: 'gw-1' })], { failing });
+  const [finding] = findings(FLEET, { failing });
   assert.equal(finding?.title, 'Pushes to server chat fail');
   assert.equal(finding.remedy, 'Look at the server, and check that node 2 reaches its carrier gw-1.');
   assert.doesNotMatch(finding.text, /gateway/);
 });
 
-test('a silent server on a stream may lack a gateway', () => {
-  const [finding] = findings([gateway('chat', { carrier: 'gw-1', lease_remaining_ms: 1000 })]);
-  assert.equal(finding?.title, 'Server chat is silent');
-  assert.match(finding.text, /reaches no gateway/);
+test('a thousand failing servers get one finding', () => {
+  const fleet = Array.from({ length: 1000 }, (_, at) => gateway(`web-${at}`, { carrier: 'gw-1' }));
+  const failing = fleet.map(({ id }) => ({ gateway: id, pushes: 1, status: 'timeout', age_ms: 1, process: 'node 2' }));
+  const [, ...titles] = firstScreen(servers(), [...FLEET, ...fleet], { failing });
+  assert.deepEqual(titles, ['Pushes to server web-0 fail, and those to 999 more servers']);
+});
+
+test('the headline follows the findings of the cluster about servers', () => {
+  assert.deepEqual(firstScreen(servers()), [FINE]);
+  assert.deepEqual(firstScreen(servers(['refused', 'bad'])), ['Some users may be out of reach', 'refused']);
+
+  const late = [gateway('gw-1'), gateway('chat', { carrier: 'gw-1', lease_remaining_ms: 1000 })];
+  assert.deepEqual(firstScreen(servers(['silent', 'bad']), late), ['Some users can’t be reached', 'silent']);
+});
+
+test('the failed pushes of a crash loop get no finding of their own', () => {
+  const intervals = [{ delivered: 90, offline: 0, missed: 0, failed: 9, unavailable: 0 }];
+  const shown = firstScreen(servers(['crashes', 'warn']), FLEET, { intervals });
+  assert.deepEqual(shown, [`${FINE}, with 1 warning`, 'crashes']);
+});
+
+test('servers of unknown state are never healthy', () => {
+  const behindOthers = servers(...Array(9).fill(['crashes', 'warn']), ['unknown', 'warn']);
+  for (const list of [new Error('no'), { ...servers(), unknown: ['gateway gw-1'] }, behindOthers]) {
+    assert.equal(firstScreen(list)[0], 'Delivery can’t be confirmed');
+  }
+});
+
+test('a server is no substitute for a gateway', () => {
+  const server = gateway('chat', { carrier: 'gw-1' });
+  assert.deepEqual(firstScreen(servers(['no_carrier', 'bad']), [server]), ['Nobody can be reached', 'no_carrier']);
+
+  const drained = firstScreen(servers(['no_carrier', 'warn']), [gateway('gw-1', { draining: true }), server]);
+  assert.deepEqual(drained, ['New clients can’t connect to the gateways', 'no_carrier']);
 });
 
 test('gateways that share a deliver_url get one finding', () => {
