@@ -222,7 +222,7 @@ async function lookAround() {
   const target = (await page.getByRole('link', { name: 'Console' }).getAttribute('href')) ?? '';
   assert.match(await (await fetch(target)).text(), /console\/app\.js/);
   await page.setViewportSize({ width: 390, height: 844 });
-  await assertOnScreen('#alice', '#bob', '#lost');
+  await assertOnScreen('#gateways', '#story');
   await picture('phone');
 }
 
