@@ -32,7 +32,7 @@ pub struct ListConnectionsArgs {
     /// Only connections of this user
     #[arg(long)]
     pub user: Option<String>,
-    /// Only connections of this gateway
+    /// Only connections of this gateway or server
     #[arg(long, add = NameKind::Gateway)]
     pub gateway: Option<String>,
     /// Only connections of this device

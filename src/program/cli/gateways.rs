@@ -1,17 +1,19 @@
 //! `switchboard gateways`: list and maintenance of gateways.
 
 use clap::{Args, Subcommand};
-use switchboard_wire::http::GatewayList;
 
 use super::drain::{self, DrainArgs};
 use super::http::ApiClient;
 use super::name_kind::NameKind;
+use super::phrases::{counted, listed};
 use super::print::{self, or_none};
-use super::{ApiOptions, CommandError};
+use super::sessions::{Session, Sessions};
+use super::{ApiOptions, CommandError, Output, OutputOptions};
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
   switchboard gateways
+  switchboard gateways -o wide  # also your own servers, with their carriers
   switchboard gateways drain gw-1 --deadline 60s
   switchboard gateways undrain gw-1"#;
 
@@ -31,17 +33,18 @@ pub struct GatewaysArgs {
 /// Subcommands of `gateways`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum GatewaysVerb {
-    /// List gateways with a live session
+    /// List gateways with a live session. -o wide adds your own servers with their carriers
     List {
         /// API and output format.
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// Send the clients of a gateway to others, accept no new ones, and wait until all have left
+    /// Send the clients and streams of a gateway to others, accept no new ones, and wait until all
+    /// have left
     Drain(DrainArgs),
-    /// Make a drained gateway accept clients again
+    /// Make a drained gateway accept clients and streams again
     Undrain {
-        /// Name of the gateway
+        /// Name of the gateway or server
         #[arg(add = NameKind::Gateway)]
         name: String,
         /// API and output format.
@@ -64,45 +67,45 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/gateways").await?;
     api.output.body(&answer.body)?;
 
-    let GatewayList {
-        list,
-        drained_absent,
-    } = answer.parse("gateways list")?;
+    let sessions: Sessions = answer.parse("gateways list")?;
     if !api.output.is_text() {
         return Ok(());
     }
+    show(&sessions, api.output)?;
 
-    let columns = [
-        "gateway",
-        "epoch",
-        "connections",
-        "weight",
-        "lease left",
-        "draining",
-        "url",
-        "api",
-    ];
-    let mut table = api.output.table(&columns, &[]);
-    for gateway in list.gateways {
-        let cells = [
-            gateway.id,
-            gateway.epoch.to_string(),
-            gateway.connections.to_string(),
-            format!("{:.2}", gateway.weight),
-            or_none(gateway.lease_remaining_ms.map(|ms| format!("{ms} ms"))),
-            String::from(if gateway.draining { "yes" } else { "no" }),
-            or_none(gateway.url),
-            or_none(gateway.api),
-        ];
-        table.row(cells, []);
+    if let Some(names) = listed(&sessions.drained_absent) {
+        print::note(&format!("drained and not running: {names}"));
     }
-    table.show()?;
-
-    if !drained_absent.is_empty() {
-        print::note(&format!(
-            "drained and not running: {}",
-            drained_absent.join(", ")
-        ));
+    if sessions.server_count() > 0 {
+        let servers = counted(sessions.server_count(), "server");
+        print::note(&format!("`switchboard servers` shows the {servers} of your own"));
     }
     Ok(())
+}
+
+/// Prints the gateways, and with `-o wide` the servers below them.
+fn show(sessions: &Sessions, output: OutputOptions) -> Result<(), CommandError> {
+    let mut rows: Vec<_> = sessions.all.iter().collect();
+    rows.retain(|session| session.carrier.is_none() || output.format == Output::Wide);
+    rows.sort_by_key(|session| session.carrier.is_some());
+
+    let columns = ["gateway", "epoch", "connections", "weight", "lease left", "draining", "url", "api", "streams"];
+    let mut table = output.table(&columns, &["kind", "carrier"]);
+    for Session { process, carrier } in rows {
+        let is_gateway = carrier.is_none();
+        let cells = [
+            process.id.clone(),
+            process.epoch.to_string(),
+            process.connections.to_string(),
+            or_none(is_gateway.then(|| format!("{:.2}", process.weight))),
+            or_none(process.lease_remaining_ms.map(|ms| format!("{ms} ms"))),
+            String::from(if process.draining { "yes" } else { "no" }),
+            or_none(process.url.as_ref()),
+            or_none(process.api.as_ref()),
+            or_none(is_gateway.then(|| sessions.carried_by(&process.id).count())),
+        ];
+        let kind = if is_gateway { "gateway" } else { "server" };
+        table.row(cells, [kind.to_owned(), or_none(carrier.as_ref())]);
+    }
+    table.show()
 }

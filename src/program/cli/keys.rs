@@ -4,13 +4,19 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_runtime::clock;
 use switchboard_wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 
+use super::answer::Answer;
+use super::details::Details;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::name_kind::NameKind;
+use super::phrases::in_app;
 use super::print::{self, or_none};
-use super::{ApiOptions, CommandError, Exit, times};
+use super::servers::usage::{self, Usage};
+use super::{ApiOptions, CommandError, Exit, OutputOptions, times};
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -34,7 +40,7 @@ pub struct KeysArgs {
 /// Subcommands of `keys`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeysVerb {
-    /// List keys, without their texts
+    /// List keys without their texts, and the servers that use them
     List {
         /// API and output format.
         #[command(flatten)]
@@ -42,7 +48,7 @@ pub enum KeysVerb {
     },
     /// Create a key, and print it on stdout. It is not shown again
     Create(Box<CreateArgs>),
-    /// Revoke a key. Requests with it are refused from then on
+    /// Revoke a key. Requests with it are refused from then on, and its servers are cut off
     Revoke {
         /// Name of the key
         #[arg(add = NameKind::Key)]
@@ -101,20 +107,35 @@ pub(super) async fn run(args: &KeysArgs) -> Result<(), CommandError> {
 }
 
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.get("/v1/keys").await?;
-    api.output.body(&answer.body)?;
+    let client = ApiClient::new(api)?;
+    let answer = client.get("/v1/keys").await?;
+    let list: KeyList<InApp<KeyDetails>> = match answer.parse("keys list") {
+        Ok(list) => list,
+        Err(error) => {
+            api.output.body(&answer.body)?;
+            return Err(error);
+        }
+    };
 
-    let list: KeyList<InApp<KeyDetails>> = answer.parse("keys list")?;
-    if !api.output.is_text() {
-        return Ok(());
+    let usage = Usage::read(Details::at(&client, answer.url())).await;
+    if let Some(gap) = usage.gap() {
+        print::note(&format!("not known: {gap}"));
+    }
+    if api.output.is_text() {
+        return show(list.keys, &usage, api.output);
     }
 
-    let mut table = api.output.table(
-        &[
-            "name", "roles", "users", "topics", "rate", "until", "created",
-        ],
-        &[],
-    );
+    let mut body: Value = answer.parse("keys list")?;
+    for (index, key) in list.keys.iter().enumerate() {
+        let name = in_app(key.app.as_deref(), &key.value.name);
+        body["keys"][index]["used_by"] = json!(usage.of_key(&name));
+    }
+    api.output.value(&body)
+}
+
+fn show(keys: Vec<InApp<KeyDetails>>, usage: &Usage, output: OutputOptions) -> Result<(), CommandError> {
+    let columns = ["name", "roles", "users", "topics", "rate", "until", "created", "used by servers"];
+    let mut table = output.table(&columns, &[]);
     let all = |patterns: &[String]| {
         if patterns.is_empty() {
             String::from("all")
@@ -123,16 +144,18 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
         }
     };
 
-    for InApp { app, value: key } in list.keys {
+    for InApp { app, value: key } in keys {
         let rate = Some(key.rate_per_second)
             .filter(|rate| *rate > 0)
             .map(|rate| format!("{rate}/s"));
         let users = all(&key.users);
         let topics = all(&key.topics);
         let roles = key.roles.join(",");
-        let name = app
-            .map(|app| format!("{app}/{}", key.name))
-            .unwrap_or(key.name);
+        let name = in_app(app.as_deref(), &key.name);
+        let used_by = match usage.of_key(&name) {
+            Some(dependents) => or_none(usage::summary(&dependents)),
+            None => String::from("unknown"),
+        };
         table.row(
             [
                 name,
@@ -142,6 +165,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
                 or_none(rate),
                 or_none(key.expires),
                 key.created,
+used_by,
             ],
             [],
         );
@@ -195,10 +219,9 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
 }
 
 /// Whether a key is the only one that can create other keys.
-async fn is_last_admin(name: &str, api: &ApiOptions) -> Result<bool, CommandError> {
-    let answer = ApiClient::new(api)?.get("/v1/keys").await?;
-    let Ok(list) = serde_json::from_slice::<KeyList<InApp<KeyDetails>>>(&answer.body) else {
-        return Ok(false);
+fn is_last_admin(name: &str, keys: &Answer) -> bool {
+    let Ok(list) = serde_json::from_slice::<KeyList<InApp<KeyDetails>>>(&keys.body) else {
+        return false;
     };
 
     let is_admin = |InApp { app, value: key }: &&InApp<KeyDetails>| {
@@ -212,7 +235,7 @@ async fn is_last_admin(name: &str, api: &ApiOptions) -> Result<bool, CommandErro
     };
 
     let admins = list.keys.iter().filter(is_admin);
-    Ok(admins.map(|key| &key.value.name).eq([name]))
+    admins.map(|key| &key.value.name).eq([name])
 }
 
 /// Warns before the last admin key ends, and asks a person at a terminal. Scripts go on.
@@ -241,16 +264,24 @@ fn confirm_last_admin(name: &str, yes: bool) -> Result<(), CommandError> {
 }
 
 async fn revoke(name: &str, yes: bool, api: &ApiOptions) -> Result<(), CommandError> {
-    if is_last_admin(name, api).await? {
+    let client = ApiClient::new(api)?;
+    let keys = client.get("/v1/keys").await?;
+    if is_last_admin(name, &keys) {
         confirm_last_admin(name, yes)?;
     }
 
+    // After the revocation, the servers are gone.
+    let usage = Usage::read(Details::at(&client, keys.url())).await;
+
     let path = format!("/v1/keys/{}", encoded(name));
-    let answer = ApiClient::new(api)?.delete(&path).await?;
+    let answer = client.delete(&path).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("keys revoke", &answer));
     }
+
+    let app = api.app().filter(|id| *id != DEFAULT_APP);
+    usage.warn_of_ended_key(&in_app(app, name));
 
     // The answer of this route has no body.
     if api.output.is_text() {

@@ -1,9 +1,11 @@
 //! `switchboard kick`: disconnects clients.
 
 use clap::Args;
+use switchboard_directory::ConnectionId;
 use switchboard_wire::http::{DisconnectAnswer, DisconnectBody};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded, query};
+use super::phrases::counted;
 use super::{ApiOptions, CommandError, Exit, print};
 
 /// Examples in the long help.
@@ -93,8 +95,9 @@ async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<()
         } else {
             " with such a device"
         };
+        let hint = if user.parse::<ConnectionId>().is_ok() { "; the id of a connection needs --connection" } else { "" };
         let message = format!(
-            "{user} is not connected{with} as of revision {revision}: there is nothing to close"
+            "{user} is not connected{with} as of revision {revision}: there is nothing to close{hint}"
         );
         return Err(CommandError::new(Exit::NotFound, message));
     }
@@ -111,7 +114,8 @@ pub(super) fn closed(disconnected: u64, pending: &[String]) -> String {
         (1, []) => "1 connection is closed".to_owned(),
         (all, []) => format!("{all} connections are closed"),
         (all, left) => format!(
-            "{all} connections were asked to close; {} did not yet and will when their gateway answers or its lease is over: {}",
+            "asked {} to close; {} did not yet and will when their gateway or server answers or its lease is over: {}",
+counted(all, "connection"),
             left.len(),
             left.join(", ")
         ),

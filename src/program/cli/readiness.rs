@@ -6,11 +6,12 @@ use axum::http::StatusCode;
 use clap::ValueEnum;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_wire::http::{ClusterReport, ErrorBody, Gateways};
+use switchboard_wire::http::{ClusterReport, ErrorBody};
 use tokio::time::sleep;
 
 use super::answer::Answer;
 use super::http::{ApiClient, explain};
+use super::sessions::Sessions;
 use super::{ApiOptions, CommandError, Exit};
 
 /// Time limit for an answer. A process without a quorum answers after 2 s.
@@ -28,7 +29,7 @@ const FIRST_KEY_WITHIN: Duration = Duration::from_secs(2);
 pub enum Readiness {
     /// The process at --api is ready, and a majority of the directory nodes confirms it
     Ready,
-    /// The same, and a gateway accepts clients
+    /// The same, and a gateway accepts clients. Your own servers don't count
     Clients,
     /// As `ready`, and every directory node has loaded its state and caught up
     Nodes,
@@ -156,11 +157,11 @@ async fn check_at(
         _ => {}
     }
 
-    let list = match serde_json::from_slice::<Gateways>(&answer.body) {
+    let list = match serde_json::from_slice::<Sessions>(&answer.body) {
         Ok(list) if answer.status.is_success() => list,
         _ => return Err(NotReady::Transient(reason(api, &answer))),
     };
-    if wanted == Readiness::Clients && list.gateways.iter().all(|gateway| gateway.draining) {
+    if wanted == Readiness::Clients && list.gateways().all(|gateway| gateway.draining) {
         return Err(NotReady::Transient(String::from(
             "no gateway accepts clients",
         )));

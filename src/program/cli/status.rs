@@ -9,14 +9,18 @@ use serde_json::{Value, json};
 use switchboard_api::nodes::X_NODE;
 use switchboard_runtime::net::http::ClientError;
 use switchboard_wire::http::{
-    Cluster, ClusterReport, ErrorBody, ErrorCode, Member, MessageStoreReport, Stats,
+    Cluster, ClusterReport, ErrorBody, ErrorCode, Member, MessageStoreReport, ServerList, Stats,
 };
 
 use super::answer::Answer;
+use super::details::{Details, with_field};
 use super::http::{ApiClient, explain};
+use super::phrases::counted;
 use super::print::{self, or_none};
 use super::readiness::{self, Readiness};
-use super::{ApiOptions, CommandError, Exit, OutputOptions, members, store_state};
+use super::servers::{findings, report};
+use super::sessions::Sessions;
+use super::{ApiOptions, CommandError, Exit, OutputOptions, applied, members, store_state};
 
 /// Time limit for an answer. A process without a quorum answers after 2 s.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +30,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Route with a linearizable read. A success proves that a majority confirms the process.
 const LINEARIZABLE_PATH: &str = "/v1/stats";
+
+/// Query for the numbers of all apps. Cached ones are useful even without a quorum.
+const CACHED_OF_ALL_APPS: &str = "?all_apps=true&consistency=cached";
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -48,8 +55,8 @@ pub struct StatusArgs {
     pub api: ApiOptions,
 }
 
-/// Shows the directory nodes, the leader, the number of connections, and the message store. It is
-/// an error if there is no quorum; the state of the store does not change the exit code.
+/// Shows the directory nodes, the leader, the totals, the message store, and problems of servers.
+/// It is an error if there is no quorum; the store and the servers do not change the exit code.
 pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
     let client = match args.wait {
         Some(wanted) => {
@@ -69,8 +76,13 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
         }
     }
 
-    let store = store_state::ask(&client, &found.api).await;
+    let details = Details::at(&client, &found.api);
+    let (store, servers) = tokio::join!(
+        store_state::ask(&client, &found.api),
+        report::read(details, CACHED_OF_ALL_APPS),
+    );
     found.body = store_state::added_to(&found.body, &store);
+    found.body = with_field(&found.body, "servers", &servers.as_ref().ok().map(summary));
 
     if let Some(probe) = probe {
         probe.correct(&mut found.cluster);
@@ -80,7 +92,8 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
             .body(&probe.json(&found.body, &found.cluster))?;
         if args.api.output.is_text() {
             let count = probe.count(&found.cluster);
-            show(&found, &store, &count, &client, args.api.output).await?;
+            show(&found, &store, &count, details, args.api.output).await?;
+show_problems(&servers)?;
         }
 
         let obstacle = probe.obstacle(&client, &found.cluster).await;
@@ -91,7 +104,8 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
     args.api.output.body(&found.body)?;
     if args.api.output.is_text() {
         let leads = format!("leader {}", or_none(found.cluster.leader));
-        show(&found, &store, &leads, &client, args.api.output).await?;
+        show(&found, &store, &leads, details, args.api.output).await?;
+show_problems(&servers)?;
     }
     if found.cluster.leader.is_none() {
         return Err(CommandError::new(
@@ -220,7 +234,7 @@ async fn show(
     found: &GroupReport,
     store: &MessageStoreReport,
     leads: &str,
-    client: &ApiClient,
+    details: Details<'_>,
     output: OutputOptions,
 ) -> Result<(), CommandError> {
     let cluster = &found.cluster;
@@ -232,24 +246,62 @@ async fn show(
     );
     print::line(head.as_bytes())?;
 
-    // Cached counts are useful even without a quorum.
-    let path = "/v1/stats?all_apps=true&consistency=cached";
-    if let Ok(answer) = client.get_at(&found.api, path, ANSWER_TIMEOUT).await
-        && let Ok(stats) = Answer::new(&found.api, answer).parse::<Stats>("status")
-    {
-        let counts = format!(
-            "{} connections   {} users   {} gateways   revision {}",
-            stats.connections,
-            stats.users,
-            stats.gateways.len(),
-            stats.revision
-        );
-        print::line(counts.as_bytes())?;
+    let (totals, cluster) = tokio::join!(totals(details), applied::added_to(cluster, details));
+    if let Ok(totals) = totals {
+        print::line(totals.as_bytes())?;
     }
 
     store_state::show(store)?;
     print::line(b"")?;
-    members::show(cluster, &found.loading, output)
+    members::show(&cluster, &found.loading, output)
+}
+
+/// Line with the numbers of connections, users, gateways and servers.
+async fn totals(details: Details<'_>) -> Result<String, CommandError> {
+    let path = format!("/v1/stats{CACHED_OF_ALL_APPS}");
+    let answer = details.get("status", &path).await?;
+    let stats: Stats = answer.parse("status")?;
+    let sessions: Sessions = answer.parse("status")?;
+
+    let mut gateways = counted(sessions.gateways().count() as u64, "gateway");
+    let drained = sessions.gateways().filter(|gateway| gateway.draining).count();
+    if drained > 0 {
+        gateways.push_str(&format!(" ({drained} drained)"));
+    }
+
+    let mut parts = vec![counted(stats.connections, "connection"), counted(stats.users, "user"), gateways];
+    if sessions.server_count() > 0 {
+        parts.push(counted(sessions.server_count(), "server"));
+    }
+    parts.push(format!("revision {}", stats.revision));
+    Ok(parts.join("   "))
+}
+
+/// Totals and problems of servers, for programs.
+fn summary(list: &ServerList) -> Value {
+    let rows = || list.applications.iter();
+    json!({
+        "count": rows().map(|row| row.servers).sum::<u64>(),
+        "connections": rows().map(|row| row.connections).sum::<u64>(),
+        "findings": list.findings,
+        "unknown": list.unknown,
+    })
+}
+
+/// Prints the problems of servers, and the reason why there may be more.
+fn show_problems(servers: &Result<ServerList, CommandError>) -> Result<(), CommandError> {
+    let gap = match servers {
+        Ok(list) => {
+            findings::show(&list.findings)?;
+            report::gap(list)
+        }
+        Err(error) => Some(error.message.clone()),
+    };
+
+    if let Some(gap) = gap {
+        print::sentence(&format!("not known: {gap}"))?;
+    }
+    Ok(())
 }
 
 /// Reason why the process at the address of a member is not that member, as after a lost disk.

@@ -4,10 +4,16 @@ use clap::Args;
 use switchboard_wire::http::TopicList;
 
 use super::http::{ApiClient, query};
-use super::{ApiOptions, CommandError};
+use super::{ApiOptions, CommandError, print};
+
+/// Examples in the long help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard topics
+  switchboard topics --prefix room: --limit 10"#;
 
 /// Arguments of `topics`.
 #[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
 pub struct TopicsArgs {
     /// Only topics with this prefix
     #[arg(long, value_name = "P")]
@@ -32,6 +38,10 @@ pub(super) async fn run(args: &TopicsArgs) -> Result<(), CommandError> {
     args.api.output.body(&answer.body)?;
 
     let list: TopicList = answer.parse("topics")?;
+    let has_star = args.prefix.as_ref().is_some_and(|text| text.contains('*'));
+    if has_star && list.topics.is_empty() {
+        print::note("--prefix is the start of a name, not a pattern: leave the `*` out");
+    }
     if !args.api.output.is_text() {
         return Ok(());
     }
@@ -41,7 +51,7 @@ pub(super) async fn run(args: &TopicsArgs) -> Result<(), CommandError> {
     let mut table = args
         .api
         .output
-        .table(&["topic", "connections", "gateways"], &[]);
+        .table(&["topic", "connections", "gateways and servers"], &[]);
     for topic in list.topics {
         table.row(
             [

@@ -14,6 +14,7 @@ mod processes;
 mod refusals;
 mod shared_frames;
 mod topics;
+mod verbs;
 
 use serde_json::Value;
 use tokio::task::JoinSet;

@@ -89,7 +89,7 @@ pub(super) struct AppFlags {
 }
 
 fn event(text: &str) -> Result<AppEvent, String> {
-    serde_json::from_value(text.trim().into())
+    serde_json::from_value(text.trim().to_ascii_lowercase().into())
         .map_err(|error| error.to_string().replace("variant", "event"))
 }
 

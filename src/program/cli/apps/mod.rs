@@ -14,6 +14,7 @@ use self::flags::{AppFlags, SecretFlags};
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::name_kind::NameKind;
 use super::print::{self, or_none};
+use super::servers::usage::Usage;
 use super::{ApiOptions, CommandError, times};
 
 /// Examples in the long help.
@@ -77,7 +78,7 @@ enum AppsVerb {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// Remove an app with its keys and webhooks, and close its clients
+    /// Remove an app with its keys and webhooks, close its clients, and cut off its servers
     Remove {
         /// Id of the app
         #[arg(add = NameKind::App)]
@@ -106,7 +107,7 @@ pub(super) async fn run(args: &AppsArgs) -> Result<(), CommandError> {
             change("apps create", Method::POST, "/v1/apps", &body, api).await
         }
         Some(AppsVerb::Update { id, flags, api }) => {
-            change("apps update", Method::PATCH, &path(id), &flags.body(), api).await
+            update(id, &flags.body(), api).await
         }
         Some(AppsVerb::Rotate {
             id,
@@ -223,13 +224,31 @@ async fn change(
     Ok(())
 }
 
+async fn update(id: &str, body: &AppBody, api: &ApiOptions) -> Result<(), CommandError> {
+    let usage = if body.enabled == Some(false) {
+        Some(Usage::read_anywhere(&ApiClient::new(api)?).await)
+    } else {
+        None
+    };
+
+    change("apps update", Method::PATCH, &path(id), body, api).await?;
+    if let Some(usage) = usage {
+        usage.warn_of_ended_app(id);
+    }
+    Ok(())
+}
+
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.delete(&path(id)).await?;
+    let client = ApiClient::new(api)?;
+    let usage = Usage::read_anywhere(&client).await;
+
+    let answer = client.delete(&path(id)).await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("apps remove", &answer));
     }
 
+    usage.warn_of_ended_app(id);
     if api.output.is_text() {
         print::line(format!("the app {id} is removed").as_bytes())
     } else {

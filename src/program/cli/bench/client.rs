@@ -51,7 +51,8 @@ impl FromStr for WebSocketUrl {
         let wrong =
             || format!("{text:?} is no WebSocket URL; give one such as ws://127.0.0.1:8001/ws");
         let uri: Uri = text.parse().map_err(|_| wrong())?;
-        let is_encrypted = match uri.scheme_str() {
+        let scheme = uri.scheme_str().map(str::to_ascii_lowercase);
+        let is_encrypted = match scheme.as_deref() {
             Some("ws") => false,
             Some("wss") => true,
             _ => return Err(wrong()),
