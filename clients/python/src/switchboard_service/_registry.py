@@ -119,7 +119,8 @@ class Registry:
             "reattach_ms": milliseconds(reattach),
         }
         handlers = ClusterHandlers(on_cluster_lost, on_cluster_regained)
-        self._settings = Settings(link, application_name(application), present(opening), calls_max, on_message, handlers)
+        application = application_name(application)
+        self._settings = Settings(link, application, present(opening), calls_max, on_message, handlers)
         self._encoder = encoder
         self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)
         # A key can belong to an app. The cluster then has the last word.
