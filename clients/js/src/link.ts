@@ -13,6 +13,12 @@ import { after, nothing } from './timers.js';
 /** Request that a gateway answers at once, and that changes nothing. */
 export const PROBE = { type: 'unsubscribe', topics: ['switchboard.probe'] };
 
+/** Most warnings of gateways that a program prints. */
+const WARNINGS_MAX = 16;
+
+/** Printed warnings. Each reconnect brings them again. */
+const warnings = new Set<string | undefined>();
+
 export interface Link {
   _url: string;
   _channel: Channel;
@@ -95,6 +101,11 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
         },
         _giveUp: giveUp,
       });
+    }
+
+    if ('warning' in frame && warnings.size < WARNINGS_MAX && !warnings.has(frame.warning)) {
+      warnings.add(frame.warning);
+      console.warn('switchboard:', frame.warning);
     }
 
     const settle = 're' in frame && requests.get(frame.re ?? 0);

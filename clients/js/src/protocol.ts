@@ -29,6 +29,7 @@ export interface WelcomeFrame {
   answer_bytes_max?: number;
   /** Limit of the client's frames. Absent from gateways before 0.4.0. */
   frames_per_s?: number;
+  warning?: string;
 }
 
 export interface CallFrame {
@@ -97,6 +98,7 @@ export interface PresenceFrame {
 export interface TopicsFrame {
   type: 'subscribed' | 'unsubscribed';
   topics: string[];
+  warning?: string;
 }
 
 export interface OkFrame {
@@ -104,6 +106,8 @@ export interface OkFrame {
   re: number;
   revision: number;
   data?: unknown;
+  /** Sentence for the developer about a request that probably has another effect than intended. */
+  warning?: string;
 }
 
 export interface ErrorFrame {

@@ -159,3 +159,16 @@ test('a new subscription outdates the decision of a service, and a repeated one 
   await latest().confirmAll();
   assert.deepEqual([handles.map(({ state }) => state), asked('unsubscribe')], [['unsubscribed', 'subscribed'], ['old']]);
 });
+
+test('a warning of the gateway is printed once, and the subscription works', async ({ mock }) => {
+  const warn = mock.method(console, 'warn', () => undefined);
+  const client = await connected();
+  const room = client.subscribe('room:*');
+  await settled();
+  await latest().confirm('subscribe', { warning: 'not a pattern' });
+  assert.equal(room.state, 'subscribed');
+
+  await reconnect();
+  await latest().welcome({ ...RESUMED, warning: 'not a pattern' });
+  assert.deepEqual(warn.mock.calls.map((call) => call.arguments), [['switchboard:', 'not a pattern']]);
+});
