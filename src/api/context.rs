@@ -97,7 +97,9 @@ impl Api {
         let info = backend.info();
         let process = telemetry::process_name(&info.role, &info.id);
         telemetry::start_counters(&process);
-        let stream_refusals = backend.carrier().map(|carrier| Arc::clone(&carrier.refusals));
+        let stream_refusals = backend
+            .carrier()
+            .map(|carrier| Arc::clone(&carrier.refusals));
 
         Self(Arc::new(ApiState {
             backend,

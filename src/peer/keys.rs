@@ -29,7 +29,11 @@ impl KeyRing {
     /// Applies changes from a watch, or replaces all keys.
     pub fn learn(&self, frame: KeyChanges) {
         let mut known = self.0.write();
-        let KnownKeys { keys, incomplete, revoked } = &mut *known;
+        let KnownKeys {
+            keys,
+            incomplete,
+            revoked,
+        } = &mut *known;
         let mut note_revoked = |key: &ApiKey| {
             revoked.truncate(REVOKED_MAX - 1);
             revoked.push_front((key.hash, Arc::clone(&key.name)));
@@ -48,8 +52,8 @@ impl KeyRing {
                 KeyChange::Put(key) => changed.put(key),
                 KeyChange::Removed(name) => {
                     if let Some(key) = changed.named(&name) {
- note_revoked(key);
-}
+                        note_revoked(key);
+                    }
                     changed.remove(&name);
                 }
             }

@@ -121,7 +121,9 @@ impl PushTally {
         if !faults.is_empty() {
             self.failures.make_room(|| {
                 let sessions = view.sessions().value.into_iter();
-                sessions.map(|live| Arc::clone(&live.session.gateway)).collect()
+                sessions
+                    .map(|live| Arc::clone(&live.session.gateway))
+                    .collect()
             });
             self.failures.add(faults, view.revision(), now_ms);
             self.failed.add(now_ms);

@@ -19,11 +19,11 @@ use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::stream_report::StreamEnd;
 use tokio::time::sleep;
 
-use super::{Peer, refusals};
 use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME, Options};
 use super::frames::{self, CloseReason, Socket};
 use super::path::Path;
 use super::pushes::PUSHES_MAX;
+use super::{Peer, refusals};
 use crate::extract::request;
 use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::session_bodies::default_lease_ms;

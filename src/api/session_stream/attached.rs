@@ -303,10 +303,7 @@ impl<'a> AttachedStream<'a> {
     }
 
     /// Notes the request at once, because the close of the socket may be the next thing read.
-    fn end(
-        &self,
-        body: Result<EndSessionBody, Error>,
-    ) -> BoxFuture<'_, Result<Response, Error>> {
+    fn end(&self, body: Result<EndSessionBody, Error>) -> BoxFuture<'_, Result<Response, Error>> {
         let fenced = body.map(|body| body.fenced);
         if let Ok(fenced) = fenced {
             *self.end_request.lock() = EndRequest::Open { fenced };

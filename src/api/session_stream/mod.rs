@@ -48,10 +48,8 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Gateway, Reach::All),
     description: "A WebSocket on which a process with its own clients holds a session. Only gateways serve it.",
     answers: &[Success::empty(101, "The connection is a session stream.")],
-    ..Route::new("GET", PATH, |request, api| {
-        upgrade.call(request, api)
-    })
-    .named("openSessionStream", "Open a session stream")
+    ..Route::new("GET", PATH, |request, api| upgrade.call(request, api))
+        .named("openSessionStream", "Open a session stream")
 }];
 
 /// Process at the other end of a stream, and the gateway that serves it.

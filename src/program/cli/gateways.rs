@@ -78,7 +78,9 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     }
     if sessions.server_count() > 0 {
         let servers = counted(sessions.server_count(), "server");
-        print::note(&format!("`switchboard servers` shows the {servers} of your own"));
+        print::note(&format!(
+            "`switchboard servers` shows the {servers} of your own"
+        ));
     }
     Ok(())
 }
@@ -89,7 +91,17 @@ fn show(sessions: &Sessions, output: OutputOptions) -> Result<(), CommandError> 
     rows.retain(|session| session.carrier.is_none() || output.format == Output::Wide);
     rows.sort_by_key(|session| session.carrier.is_some());
 
-    let columns = ["gateway", "epoch", "connections", "weight", "lease left", "draining", "url", "api", "streams"];
+    let columns = [
+        "gateway",
+        "epoch",
+        "connections",
+        "weight",
+        "lease left",
+        "draining",
+        "url",
+        "api",
+        "streams",
+    ];
     let mut table = output.table(&columns, &["kind", "carrier"]);
     for Session { process, carrier } in rows {
         let is_gateway = carrier.is_none();

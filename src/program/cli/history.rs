@@ -83,7 +83,10 @@ impl UserRecord {
         let mut lines = Vec::new();
         if let Some(end) = &self.last_end {
             let cause = end.cause.replace('_', " ");
-            let text = format!("{cause} at {} ({} on {})", end.at, end.connection, end.gateway);
+            let text = format!(
+                "{cause} at {} ({} on {})",
+                end.at, end.connection, end.gateway
+            );
             lines.push(labelled("last end", &text));
         }
 
@@ -124,11 +127,16 @@ impl History {
         let report: HistoryReport = answer.parse(what)?;
         let fields: BTreeMap<String, IgnoredAny> = answer.parse(what)?;
 
-        let changes = report.events.iter().map(|event| serde_json::from_str(event.get()));
-        let changes = changes.collect::<Result<Vec<Change>, _>>().map_err(|error| {
-            let message = format!("{what}: a change that can't be read ({error})");
-            CommandError::new(Exit::Failed, message)
-        })?;
+        let changes = report
+            .events
+            .iter()
+            .map(|event| serde_json::from_str(event.get()));
+        let changes = changes
+            .collect::<Result<Vec<Change>, _>>()
+            .map_err(|error| {
+                let message = format!("{what}: a change that can't be read ({error})");
+                CommandError::new(Exit::Failed, message)
+            })?;
 
         let last_event = changes.iter().rev().find_map(Change::as_end);
         Ok(Self {

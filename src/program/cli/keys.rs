@@ -133,8 +133,21 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     api.output.value(&body)
 }
 
-fn show(keys: Vec<InApp<KeyDetails>>, usage: &Usage, output: OutputOptions) -> Result<(), CommandError> {
-    let columns = ["name", "roles", "users", "topics", "rate", "until", "created", "used by servers"];
+fn show(
+    keys: Vec<InApp<KeyDetails>>,
+    usage: &Usage,
+    output: OutputOptions,
+) -> Result<(), CommandError> {
+    let columns = [
+        "name",
+        "roles",
+        "users",
+        "topics",
+        "rate",
+        "until",
+        "created",
+        "used by servers",
+    ];
     let mut table = output.table(&columns, &[]);
     let all = |patterns: &[String]| {
         if patterns.is_empty() {
@@ -165,7 +178,7 @@ fn show(keys: Vec<InApp<KeyDetails>>, usage: &Usage, output: OutputOptions) -> R
                 or_none(rate),
                 or_none(key.expires),
                 key.created,
-used_by,
+                used_by,
             ],
             [],
         );

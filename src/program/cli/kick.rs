@@ -95,7 +95,11 @@ async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<()
         } else {
             " with such a device"
         };
-        let hint = if user.parse::<ConnectionId>().is_ok() { "; the id of a connection needs --connection" } else { "" };
+        let hint = if user.parse::<ConnectionId>().is_ok() {
+            "; the id of a connection needs --connection"
+        } else {
+            ""
+        };
         let message = format!(
             "{user} is not connected{with} as of revision {revision}: there is nothing to close{hint}"
         );
@@ -115,7 +119,7 @@ pub(super) fn closed(disconnected: u64, pending: &[String]) -> String {
         (all, []) => format!("{all} connections are closed"),
         (all, left) => format!(
             "asked {} to close; {} did not yet and will when their gateway or server answers or its lease is over: {}",
-counted(all, "connection"),
+            counted(all, "connection"),
             left.len(),
             left.join(", ")
         ),

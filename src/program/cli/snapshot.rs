@@ -157,7 +157,10 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
         ("connections", or_none(state.map(|state| state.connections))),
         ("users", or_none(state.map(|state| state.users))),
         ("sessions", or_none(state.map(|state| state.sessions))),
-        ("gateways and servers", or_none(state.map(|state| state.gateways))),
+        (
+            "gateways and servers",
+            or_none(state.map(|state| state.gateways)),
+        ),
         (
             "message store",
             store_place(state.and_then(|state| state.message_store)),

@@ -93,7 +93,7 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
         if args.api.output.is_text() {
             let count = probe.count(&found.cluster);
             show(&found, &store, &count, details, args.api.output).await?;
-show_problems(&servers)?;
+            show_problems(&servers)?;
         }
 
         let obstacle = probe.obstacle(&client, &found.cluster).await;
@@ -105,7 +105,7 @@ show_problems(&servers)?;
     if args.api.output.is_text() {
         let leads = format!("leader {}", or_none(found.cluster.leader));
         show(&found, &store, &leads, details, args.api.output).await?;
-show_problems(&servers)?;
+        show_problems(&servers)?;
     }
     if found.cluster.leader.is_none() {
         return Err(CommandError::new(
@@ -264,12 +264,19 @@ async fn totals(details: Details<'_>) -> Result<String, CommandError> {
     let sessions: Sessions = answer.parse("status")?;
 
     let mut gateways = counted(sessions.gateways().count() as u64, "gateway");
-    let drained = sessions.gateways().filter(|gateway| gateway.draining).count();
+    let drained = sessions
+        .gateways()
+        .filter(|gateway| gateway.draining)
+        .count();
     if drained > 0 {
         gateways.push_str(&format!(" ({drained} drained)"));
     }
 
-    let mut parts = vec![counted(stats.connections, "connection"), counted(stats.users, "user"), gateways];
+    let mut parts = vec![
+        counted(stats.connections, "connection"),
+        counted(stats.users, "user"),
+        gateways,
+    ];
     if sessions.server_count() > 0 {
         parts.push(counted(sessions.server_count(), "server"));
     }

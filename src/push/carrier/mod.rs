@@ -125,14 +125,19 @@ impl Carrier {
     /// Number of streams whose processes are stalled.
     pub fn stalled(&self) -> usize {
         let streams = self.streams.read();
-        streams.values().filter(|stream| stream.is_stalled()).count()
+        streams
+            .values()
+            .filter(|stream| stream.is_stalled())
+            .count()
     }
 
     /// Open, recently closed and recently refused streams.
     pub fn report(&self) -> CarrierReport {
         let mut streams = self.records.lock().list();
         for open in streams.iter_mut().filter(|stream| stream.close.is_none()) {
-            open.is_stalled = self.stream(open.id).is_some_and(|stream| stream.is_stalled());
+            open.is_stalled = self
+                .stream(open.id)
+                .is_some_and(|stream| stream.is_stalled());
         }
 
         let refused = self.refusals.list(&format!("gateway {}", self.name));

@@ -1,5 +1,5 @@
-//! Chat, streamed answer and agents of `examples/`. A script in this folder runs the commands of a
-//! guide, and then uses the page in Chromium or checks the output.
+//! Chat, streamed answer, agents and own servers of `examples/`. A script in this folder runs the
+//! commands of a guide, and then uses the page in Chromium or checks the output.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
+use switchboard_test_kit::{Loopback, installed};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -20,6 +21,7 @@ static SCRIPTS: Packages = Packages::of("tests/cluster/applications");
 static AGENTS: Packages = Packages::of("examples/agents");
 static CHAT: Packages = Packages::of("examples/chat");
 static CHAT_FASTAPI: Packages = Packages::of("examples/chat-fastapi");
+static OWN_SERVERS: Packages = Packages::of("examples/own-servers/node");
 static STREAMING: Packages = Packages::of("examples/streaming");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,6 +51,19 @@ async fn the_agents_start_as_printed_and_run_no_job_twice_through_a_crash_and_an
         json!({ "host": addresses.gateway_ip("gw-1") }),
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus and some minutes: the stage `fleet` of .ci/full"]
+async fn the_operator_of_a_fleet_sees_what_its_users_experience() {
+    let programs = ["haproxy", "jq", "prometheus"];
+    if programs.into_iter().any(|name| installed(name).is_none()) {
+        return;
+    }
+
+    let network = Loopback::reserve().unwrap();
+    let settings = json!({ "network": network.prefix() });
+    follow_guide("fleet/story.js", &OWN_SERVERS, settings).await;
 }
 
 async fn follow_guide(script: &str, example: &Packages, mut settings: Value) {

@@ -76,7 +76,8 @@ async fn the_servers_of_an_application_are_one_row_with_their_ends_and_stalls() 
     assert_eq!(gateways[0]["weight"], 0.0, "{gateways}");
     assert_eq!(gateways[1]["weight"], 1.0, "{gateways}");
 
-    http.post(&api, "/v1/users/ann/push", json!({ "data": 1 })).await;
+    http.post(&api, "/v1/users/ann/push", json!({ "data": 1 }))
+        .await;
     list_with(http, &api, "/findings/0/kind", json!("stalled")).await;
     let gauge = "switchboard_session_streams_stalled";
     let is_counted = async || (cluster.metric(&api, gauge).await == 1.0).then_some(());
@@ -183,7 +184,10 @@ async fn a_drain_ends_when_its_streams_have_found_another_carrier() {
 
     // Without a directory the list says what it lacks.
     cluster.nodes.get_mut(&1).unwrap().kill();
-    let list = http.get(&cluster.gateway("gw-2").api(), "/v1/servers").await.body;
+    let list = http
+        .get(&cluster.gateway("gw-2").api(), "/v1/servers")
+        .await
+        .body;
     assert_eq!(list["servers"][0]["name"], "ann", "{list}");
     assert_eq!(list["unknown"][0], "all directory nodes");
 }

@@ -34,7 +34,11 @@ impl Stream {
     }
 
     /// Like [`Self::try_open`], with a value for the header `Switchboard-Server`.
-    pub async fn try_open_as(api: &str, key: Option<&str>, description: Option<&str>) -> Result<Self, (u16, String)> {
+    pub async fn try_open_as(
+        api: &str,
+        key: Option<&str>,
+        description: Option<&str>,
+    ) -> Result<Self, (u16, String)> {
         let address = api.trim_start_matches("http://");
         let mut request = format!("ws://{address}/v1/sessions:stream")
             .into_client_request()
@@ -45,7 +49,9 @@ impl Stream {
                 .insert("authorization", format!("Bearer {key}").parse().unwrap());
         }
         if let Some(description) = description {
-            request.headers_mut().insert("switchboard-server", description.parse().unwrap());
+            request
+                .headers_mut()
+                .insert("switchboard-server", description.parse().unwrap());
         }
         let socket = match in_time(
             "an upgrade",

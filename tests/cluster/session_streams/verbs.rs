@@ -12,7 +12,9 @@ const DESCRIPTION: &str = "application=chat&host=web-3&pid=4711&library=raw&vers
 async fn start(mut cluster: Cluster) -> Cluster {
     cluster.start_node(1).await;
     for gateway in ["gw-1", "gw-2"] {
-        cluster.start_gateway_with(gateway, &["--lease", "60s"]).await;
+        cluster
+            .start_gateway_with(gateway, &["--lease", "60s"])
+            .await;
     }
     cluster.wait_ready().await;
     cluster.wait_for_key(&cluster.http).await;
@@ -32,7 +34,9 @@ async fn server(cluster: &Cluster, key: &Http, name: &str, user: &str) -> Stream
 async fn report_topics(stream: &mut Stream) {
     loop {
         let query = stream.frame("query").await;
-        stream.answer(&query, json!({ "topics": [["room:7", 1]] })).await;
+        stream
+            .answer(&query, json!({ "topics": [["room:7", 1]] }))
+            .await;
         stream.sync(json!({})).await;
     }
 }
@@ -75,7 +79,9 @@ impl Operator {
 
     /// Creates a key, and waits until every process accepts it.
     async fn create_key(&self, cluster: &Cluster, arguments: &str) -> Http {
-        let created = self.expect(&format!("keys create {arguments}"), 0, &[]).await;
+        let created = self
+            .expect(&format!("keys create {arguments}"), 0, &[])
+            .await;
         let key = cluster.http.with_key(created.out.trim());
         for api in cluster.apis() {
             // A linearizable read brings the key.
@@ -106,23 +112,40 @@ async fn lists_tell_servers_from_gateways_and_crashes_from_stops() {
     let row = "chat 2 2 serving web-3 raw 1.2 chat-1 gw-1 -";
     operator.until("servers", 0, &[row]).await;
     let row = "worker-2 chat 1 serving no web-3 4711 raw 1.2 chat-1 gw-1";
-    operator.until("servers processes --application chat", 0, &[row]).await;
-    let others = operator.expect("servers --application mail --no-headers", 0, &[]).await;
+    operator
+        .until("servers processes --application chat", 0, &[row])
+        .await;
+    let others = operator
+        .expect("servers --application mail --no-headers", 0, &[])
+        .await;
     assert_eq!(others.out, "");
 
     let gateways = operator.expect("gateways", 0, &["2 servers"]).await;
-    let streams = gateways.out.lines().filter_map(|row| row.split_whitespace().last());
+    let streams = gateways
+        .out
+        .lines()
+        .filter_map(|row| row.split_whitespace().last());
     assert!(streams.eq(["STREAMS", "2", "0"]), "{gateways:?}");
-    operator.until("gateways -o wide", 0, &["worker-1", "server gw-1"]).await;
+    operator
+        .until("gateways -o wide", 0, &["worker-1", "server gw-1"])
+        .await;
 
     assert_eq!(first.request("end", json!({ "fenced": true })).await.0, 204);
     drop(second);
     let rows = ["worker-1 chat closed", "worker-2 chat crashed"];
     operator.until("servers ends", 0, &rows).await;
-    operator.until("servers", 0, &["chat 0 0 gone", "1 crashed, 1 closed"]).await;
-    operator.until("status", 0, &["problem:", "crashed", "next step:"]).await;
-    operator.until("whereis bob", 3, &["last end: crashed", "host web-3"]).await;
-    operator.until("history ann", 0, &["last end: closed"]).await;
+    operator
+        .until("servers", 0, &["chat 0 0 gone", "1 crashed, 1 closed"])
+        .await;
+    operator
+        .until("status", 0, &["problem:", "crashed", "next step:"])
+        .await;
+    operator
+        .until("whereis bob", 3, &["last end: crashed", "host web-3"])
+        .await;
+    operator
+        .until("history ann", 0, &["last end: closed"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,31 +154,56 @@ async fn a_drain_ends_when_its_streams_have_moved_and_fails_if_they_can_not() {
     let operator = Operator::of(&cluster, &cluster.http);
     let mut stream = server(&cluster, &cluster.http, "worker-1", "ann").await;
 
-    operator.expect("gateways drain gw-2", 0, &["is drained"]).await;
-    let dead_end = ["1 server with 1 connection", "nowhere to go", "undrain gw-2"];
+    operator
+        .expect("gateways drain gw-2", 0, &["is drained"])
+        .await;
+    let dead_end = [
+        "1 server with 1 connection",
+        "nowhere to go",
+        "undrain gw-2",
+    ];
     let failed = operator.expect("gateways drain gw-1", 1, &dead_end).await;
     assert_eq!(failed.out, "");
-    operator.expect("gateways drain gw-1 --no-wait", 0, &dead_end).await;
-    operator.until("status", 0, &["2 gateways (2 drained)", "nowhere to go"]).await;
+    operator
+        .expect("gateways drain gw-1 --no-wait", 0, &dead_end)
+        .await;
+    operator
+        .until("status", 0, &["2 gateways (2 drained)", "nowhere to go"])
+        .await;
 
     // The server is not drained and has a URL, but takes no clients of gateways.
-    operator.expect("status --wait=clients --timeout 500ms", 5, &[]).await;
+    operator
+        .expect("status --wait=clients --timeout 500ms", 5, &[])
+        .await;
 
     operator.expect("gateways undrain gw-2", 0, &[]).await;
     let drain = async {
-        operator.expect("gateways drain gw-1", 0, &["no stream remains"]).await;
-        operator.expect("gateways -o wide", 0, &["server gw-2"]).await;
+        operator
+            .expect("gateways drain gw-1", 0, &["no stream remains"])
+            .await;
+        operator
+            .expect("gateways -o wide", 0, &["server gw-2"])
+            .await;
     };
     let follow = async {
         stream.frame("move").await;
-        cluster.http.wait_ready(&cluster.gateway("gw-2").api()).await;
+        cluster
+            .http
+            .wait_ready(&cluster.gateway("gw-2").api())
+            .await;
         stream.moved(&cluster, "gw-2", ("worker-1", 2)).await
     };
     let ((), mut stream) = tokio::join!(drain, follow);
 
-    operator.expect("gateways drain worker-1 --no-wait", 0, &["is asked"]).await;
-    stream.sync(json!({ "seq": 2, "ops": [{ "op": "unregister", "serial": 1 }] })).await;
-    operator.expect("gateways drain worker-1", 0, &["ends with its session"]).await;
+    operator
+        .expect("gateways drain worker-1 --no-wait", 0, &["is asked"])
+        .await;
+    stream
+        .sync(json!({ "seq": 2, "ops": [{ "op": "unregister", "serial": 1 }] }))
+        .await;
+    operator
+        .expect("gateways drain worker-1", 0, &["ends with its session"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -164,7 +212,9 @@ async fn the_end_of_a_key_or_an_app_names_its_servers() {
     let operator = Operator::of(&cluster, &cluster.http);
     operator.expect("apps create shop", 0, &[]).await;
     let key = operator.create_key(&cluster, "chat-1 --role gateway").await;
-    let namesake = operator.create_key(&cluster, "chat-1 --role gateway --app shop").await;
+    let namesake = operator
+        .create_key(&cluster, "chat-1 --role gateway --app shop")
+        .await;
     let _servers = [
         server(&cluster, &key, "worker-1", "ann").await,
         server(&cluster, &key, "worker-2", "bob").await,
@@ -177,19 +227,34 @@ async fn the_end_of_a_key_or_an_app_names_its_servers() {
     operator.until("keys -o json", 0, &[r#""servers":2"#]).await;
 
     // These commands can't be repeated, so they may also admit that a report was late.
-    for (line, servers) in [("keys revoke chat-1", of_key), ("apps update shop --enabled=false", of_app)] {
+    for (line, servers) in [
+        ("keys revoke chat-1", of_key),
+        ("apps update shop --enabled=false", of_app),
+    ] {
         let done = operator.run(line).await;
         let is_named = says(&done, 0, &[&format!("this cuts off {servers}.")]);
         assert!(is_named || says(&done, 0, &["may cut off"]), "{done:?}");
     }
 
-    operator.until("whereis bob", 3, &["last end: key revoked", "key chat-1"]).await;
-    operator.until("whereis carl", 3, &["problem:", "count as offline"]).await;
+    operator
+        .until("whereis bob", 3, &["last end: key revoked", "key chat-1"])
+        .await;
+    operator
+        .until("whereis carl", 3, &["problem:", "count as offline"])
+        .await;
 
     let api = cluster.gateway("gw-1").api();
-    assert!(Stream::try_open_as(&api, key.key(), Some(DESCRIPTION)).await.is_err());
-    operator.until("servers refusals", 0, &["key 1 chat web-3"]).await;
-    operator.until("status", 0, &["problem:", "locked out"]).await;
+    assert!(
+        Stream::try_open_as(&api, key.key(), Some(DESCRIPTION))
+            .await
+            .is_err()
+    );
+    operator
+        .until("servers refusals", 0, &["key 1 chat web-3"])
+        .await;
+    operator
+        .until("status", 0, &["problem:", "locked out"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -211,15 +276,29 @@ async fn whereis_says_why_a_user_gets_no_pushes() {
     assert_eq!(table.lines().count(), 2, "{table}");
 
     // The server has stopped reading.
-    let facts = ["worker-1 is stalled", "not known: topics", "blocked event loop"];
+    let facts = [
+        "worker-1 is stalled",
+        "not known: topics",
+        "blocked event loop",
+    ];
     operator.until("whereis ann", 0, &facts).await;
 
-    let narrow = operator.create_key(&cluster, "narrow --role read --user ann").await;
+    let narrow = operator
+        .create_key(&cluster, "narrow --role read --user ann")
+        .await;
     let facts = ["not known: gateways and servers", "not all facts"];
-    Operator::of(&cluster, &narrow).until("whereis ann", 0, &facts).await;
+    Operator::of(&cluster, &narrow)
+        .until("whereis ann", 0, &facts)
+        .await;
 
     let _bob = cluster.connect("gw-2", "bob").await;
-    operator.until("whereis bob", 0, &["gateway: gw-2 is serving", "topics: none"]).await;
+    operator
+        .until(
+            "whereis bob",
+            0,
+            &["gateway: gw-2 is serving", "topics: none"],
+        )
+        .await;
     operator.expect("bans add bob --reason spam", 0, &[]).await;
     let facts = ["last end: banned", "(spam)", "bans remove"];
     assert_eq!(operator.until("whereis bob", 3, &facts).await.out, "");
@@ -231,7 +310,9 @@ async fn whereis_says_why_a_user_gets_no_pushes() {
 
     operator.until("whereis carl", 3, &["spelling"]).await;
     operator.expect("logout carl", 0, &[]).await;
-    operator.until("whereis carl", 3, &["logout:", "new token"]).await;
+    operator
+        .until("whereis carl", 3, &["logout:", "new token"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -246,15 +327,25 @@ async fn commands_say_what_a_released_cluster_does_not_report() {
     let key = cluster.create_key("chat-1", &["gateway"]).await;
     let _stream = server(&cluster, &key, "worker-1", "ann").await;
 
-    operator.until("status", 0, &["2 gateways 1 server", "earlier release"]).await;
+    operator
+        .until("status", 0, &["2 gateways 1 server", "earlier release"])
+        .await;
     operator.until("servers", 0, &["unnamed 1 1 unknown"]).await;
     operator.until("keys", 0, &["unknown"]).await;
-    operator.until("whereis ann", 0, &["carrier: gw-1", "unknown state"]).await;
+    operator
+        .until("whereis ann", 0, &["carrier: gw-1", "unknown state"])
+        .await;
 
     operator.expect("gateways drain gw-2", 0, &[]).await;
-    operator.expect("gateways drain gw-1", 1, &["nowhere to go"]).await;
-    operator.expect("keys revoke chat-1", 0, &["may cut off"]).await;
-    operator.until("whereis ann", 3, &["last end:", "not known: ban"]).await;
+    operator
+        .expect("gateways drain gw-1", 1, &["nowhere to go"])
+        .await;
+    operator
+        .expect("keys revoke chat-1", 0, &["may cut off"])
+        .await;
+    operator
+        .until("whereis ann", 3, &["last end:", "not known: ban"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

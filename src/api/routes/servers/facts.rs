@@ -91,8 +91,8 @@ impl Facts {
     fn add_nodes(&mut self, reports: Option<Vec<Report<ServerList>>>) {
         let Some(reports) = reports else {
             if !self.unknown.iter().any(|name| name == ALL_NODES) {
-            self.unknown.push("some directory nodes".to_owned());
-}
+                self.unknown.push("some directory nodes".to_owned());
+            }
             return;
         };
 

@@ -77,7 +77,10 @@ impl<'f> Successors<'f> {
     fn new(facts: &'f Facts) -> Self {
         let mut ages = BTreeMap::<_, BTreeMap<_, u64>>::new();
         for stream in &facts.streams {
-            if stream.close.is_none_or(|close| close.end == StreamEnd::Closed) {
+            if stream
+                .close
+                .is_none_or(|close| close.end == StreamEnd::Closed)
+            {
                 let of_app = ages.entry(stream.origin.app.as_deref()).or_default();
                 let application = stream.origin.application.as_deref();
                 let age = of_app.entry(application).or_insert(u64::MAX);
@@ -98,7 +101,10 @@ impl<'f> Successors<'f> {
             application => of_app.get(&application),
         };
 
-        let closed_ms = end.stream.and_then(|stream| stream.close).map_or(0, |close| close.age_ms);
+        let closed_ms = end
+            .stream
+            .and_then(|stream| stream.close)
+            .map_or(0, |close| close.age_ms);
         let is_cut = end.body.cause == ServerEndCause::CutOff;
         let skew_ms = if is_cut { SKEW_MS } else { 0 };
         youngest.is_some_and(|age_ms| *age_ms < closed_ms.max(end.body.age_ms + skew_ms))
@@ -149,11 +155,21 @@ fn key_revoked(
 
     let keys = listed(ends.iter().filter_map(|end| end.body.key.as_deref()));
     let (cause, details, remedy) = match &lockout {
-        Some(lockout) if lockout.cause == StreamRefusalCause::App => {
-            ("the app is disabled or removed", lockout.text(), lockout.remedy())
-        }
-        Some(lockout) => ("the key is revoked or has expired", lockout.text(), lockout.remedy()),
-        None if keys.is_empty() => (KEY_OR_APP, "No server has returned.".into(), &*latest.advice),
+        Some(lockout) if lockout.cause == StreamRefusalCause::App => (
+            "the app is disabled or removed",
+            lockout.text(),
+            lockout.remedy(),
+        ),
+        Some(lockout) => (
+            "the key is revoked or has expired",
+            lockout.text(),
+            lockout.remedy(),
+        ),
+        None if keys.is_empty() => (
+            KEY_OR_APP,
+            "No server has returned.".into(),
+            &*latest.advice,
+        ),
         None => (KEY_OR_APP, format!("The key was {keys}."), &*latest.advice),
     };
 
@@ -185,7 +201,8 @@ fn failures(
         && (latest.stream.is_some() || facts.servers.is_empty())
         && ends.iter().any(|end| is_loss(end));
     let may_hold_clients = |end: &End<'_>| end.body.cause == ServerEndCause::CutOff && is_loss(end);
-    let has_orphans = (is_fresh || !group.servers.is_empty()) && ends.iter().any(|end| may_hold_clients(end));
+    let has_orphans =
+        (is_fresh || !group.servers.is_empty()) && ends.iter().any(|end| may_hold_clients(end));
     if !is_fresh && !is_gone && !has_orphans {
         return None;
     }
@@ -202,9 +219,10 @@ fn failures(
     let stream_end = latest.stream.and_then(|stream| Some(stream.close?.end));
     let (kind, verb) = match (latest.body.cause, stream_end) {
         (ServerEndCause::Crashed, _) => ("crashes", ["crashed"; 2]),
-        (_, Some(StreamEnd::Lost)) => {
-            ("cut_off", ["crashed or was cut off", "crashed or were cut off"])
-        }
+        (_, Some(StreamEnd::Lost)) => (
+            "cut_off",
+            ["crashed or was cut off", "crashed or were cut off"],
+        ),
         _ => ("cut_off", ["was cut off", "were cut off"]),
     };
 
@@ -212,7 +230,10 @@ fn failures(
     let lost = lost_connections(&ends);
     Some(ServerFinding {
         title: format!("{subject} in {}", last(ends.last()?.body.age_ms)),
-        text: format!("The latest was {}. {lost} ended. {outlook}", latest.body.name),
+        text: format!(
+            "The latest was {}. {lost} ended. {outlook}",
+            latest.body.name
+        ),
         remedy: latest.body.advice.clone(),
         ..finding(kind, level, Some(group))
     })
@@ -240,14 +261,22 @@ fn detached(group: &Group<'_>) -> Option<ServerFinding> {
 /// Stalled and silent servers. A blocked process is the one or the other, as it gets pushes or not.
 fn unresponsive(group: &Group<'_>) -> Option<ServerFinding> {
     let states = [ServerState::Stalled, ServerState::Silent];
-    let servers = select(std::slice::from_ref(group), |live| states.contains(&live.body.state))?;
+    let servers = select(std::slice::from_ref(group), |live| {
+        states.contains(&live.body.state)
+    })?;
 
     let names = with_connections(&servers);
     let is_stalled = |server: &&Server| server.state == ServerState::Stalled;
     let (kind, text) = if servers.iter().any(is_stalled) {
-        ("stalled", format!("Pushes to {names} are not acknowledged, and time out."))
+        (
+            "stalled",
+            format!("Pushes to {names} are not acknowledged, and time out."),
+        )
     } else {
-        ("silent", format!("Renewals of {names} are late. Users go offline when a lease ends."))
+        (
+            "silent",
+            format!("Renewals of {names} are late. Users go offline when a lease ends."),
+        )
     };
 
     let subject = phrases::servers(servers.len(), group, ["is", "are"]);

@@ -106,9 +106,7 @@ pub(super) async fn run(args: &AppsArgs) -> Result<(), CommandError> {
             };
             change("apps create", Method::POST, "/v1/apps", &body, api).await
         }
-        Some(AppsVerb::Update { id, flags, api }) => {
-            update(id, &flags.body(), api).await
-        }
+        Some(AppsVerb::Update { id, flags, api }) => update(id, &flags.body(), api).await,
         Some(AppsVerb::Rotate {
             id,
             grace,

@@ -24,7 +24,9 @@ impl Destination {
         if others().any(|gateway| !gateway.draining) {
             return Self::Possible;
         }
-        others().next().map_or(Self::Missing, |gateway| Self::Drained(gateway.id.clone()))
+        others()
+            .next()
+            .map_or(Self::Missing, |gateway| Self::Drained(gateway.id.clone()))
     }
 }
 
@@ -46,7 +48,10 @@ impl Load {
         Self {
             clients: session.map_or(0, |session| session.process.connections),
             streams: sessions.carried_by(name).count() as u64,
-            carried_connections: sessions.carried_by(name).map(|server| server.connections).sum(),
+            carried_connections: sessions
+                .carried_by(name)
+                .map(|server| server.connections)
+                .sum(),
             destination: Destination::of(name, sessions),
             is_server: session.is_some_and(|session| session.carrier.is_some()),
         }
@@ -102,7 +107,9 @@ impl Load {
                  custom gateway that closes no sockets at a drain"
             };
             let clients = counted(self.clients, "client");
-            problems.push(format!("{name} still has {clients} after the deadline: {why}"));
+            problems.push(format!(
+                "{name} still has {clients} after the deadline: {why}"
+            ));
         }
 
         if let Some(dead_end) = self.dead_end(name) {

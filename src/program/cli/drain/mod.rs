@@ -12,9 +12,9 @@ use switchboard_wire::http::{DrainBody, DrainReport};
 use tokio::time::{Instant, sleep};
 
 use self::load::Load;
+use super::first_commands::quoted;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::name_kind::NameKind;
-use super::first_commands::quoted;
 use super::phrases::counted;
 use super::sessions::Sessions;
 use super::times::duration;
@@ -88,7 +88,9 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
 
     if args.api.output.is_text() {
         let undrain = format!("switchboard gateways undrain {}", quoted(name));
-        print::sentence(&format!("{name} {outcome}; to let it take clients again: {undrain}"))?;
+        print::sentence(&format!(
+            "{name} {outcome}; to let it take clients again: {undrain}"
+        ))?;
     }
     Ok(())
 }
@@ -109,7 +111,11 @@ async fn outcome_at_start(client: &ApiClient, report: &DrainReport) -> &'static 
 }
 
 /// Waits for the end of a drain. It is an error if clients or streams remain.
-async fn outcome_at_end(client: &ApiClient, report: &DrainReport, deadline: Duration) -> Result<&'static str, CommandError> {
+async fn outcome_at_end(
+    client: &ApiClient,
+    report: &DrainReport,
+    deadline: Duration,
+) -> Result<&'static str, CommandError> {
     let load = wait(client, report, deadline).await?;
     let problems = load.problems(&report.drain.gateway);
     if !problems.is_empty() {
@@ -125,7 +131,11 @@ async fn outcome_at_end(client: &ApiClient, report: &DrainReport, deadline: Dura
 
 /// Waits until the load is final or the deadline has passed, and shows the progress on a terminal.
 /// Returns the latest known load.
-async fn wait(client: &ApiClient, report: &DrainReport, deadline: Duration) -> Result<Load, CommandError> {
+async fn wait(
+    client: &ApiClient,
+    report: &DrainReport,
+    deadline: Duration,
+) -> Result<Load, CommandError> {
     let name = &report.drain.gateway;
     let shows_progress = io::stderr().is_terminal();
     let until = Instant::now() + deadline + SLACK;
@@ -169,10 +179,16 @@ async fn read_load(client: &ApiClient, report: &DrainReport) -> Result<Load, Com
 
 fn show_progress(name: &str, load: Option<&Load>) {
     let left = match load {
-        Some(load) => format!("{} and {}", counted(load.clients, "client"), counted(load.streams, "stream")),
+        Some(load) => format!(
+            "{} and {}",
+            counted(load.clients, "client"),
+            counted(load.streams, "stream")
+        ),
         None => String::from("an unknown number of clients"),
     };
-    print::progress(&print::visible(&format!("{name} is being drained: {left} left")));
+    print::progress(&print::visible(&format!(
+        "{name} is being drained: {left} left"
+    )));
 }
 
 /// Makes a drained gateway accept clients again.

@@ -100,9 +100,12 @@ fn select(list: &mut ServerList, wanted: &str) {
         name.as_ref().is_none_or(|name| is_wanted(app, name))
     };
 
-    list.applications.retain(|row| is_wanted(&row.app, &row.name));
+    list.applications
+        .retain(|row| is_wanted(&row.app, &row.name));
     list.servers.retain(|row| is_wanted(&row.app, &row.group));
     list.ended.retain(|row| is_wanted(&row.app, &row.group));
-    list.refused.retain(|row| may_concern(&row.app, &row.application));
-    list.findings.retain(|row| may_concern(&row.app, &row.group));
+    list.refused
+        .retain(|row| may_concern(&row.app, &row.application));
+    list.findings
+        .retain(|row| may_concern(&row.app, &row.group));
 }

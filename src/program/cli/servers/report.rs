@@ -16,13 +16,21 @@ use crate::cli::sessions::{Session, Sessions};
 pub(super) const UNNAMED: &str = "unnamed";
 
 /// Reads the list as a detail of another answer. `query` is empty or starts with `?`.
-pub(in crate::cli) async fn read(details: Details<'_>, query: &str) -> Result<ServerList, CommandError> {
-    let answer = details.get("servers", &format!("/v1/servers{query}")).await?;
+pub(in crate::cli) async fn read(
+    details: Details<'_>,
+    query: &str,
+) -> Result<ServerList, CommandError> {
+    let answer = details
+        .get("servers", &format!("/v1/servers{query}"))
+        .await?;
     parse_or_derive(&answer, details).await
 }
 
 /// Takes the list from an answer of the route.
-pub(super) async fn of_answer(client: &ApiClient, answer: &Answer) -> Result<ServerList, CommandError> {
+pub(super) async fn of_answer(
+    client: &ApiClient,
+    answer: &Answer,
+) -> Result<ServerList, CommandError> {
     parse_or_derive(answer, Details::at(client, answer.url())).await
 }
 
@@ -37,12 +45,17 @@ pub(super) fn missing_reports(list: &ServerList) -> Option<String> {
     Some(format!("there is no report about servers from {processes}"))
 }
 
-async fn parse_or_derive(answer: &Answer, details: Details<'_>) -> Result<ServerList, CommandError> {
+async fn parse_or_derive(
+    answer: &Answer,
+    details: Details<'_>,
+) -> Result<ServerList, CommandError> {
     if answer.status != StatusCode::NOT_FOUND {
         return answer.parse("servers");
     }
 
-    let sessions: Sessions = details.read("servers", "/v1/gateways?consistency=cached").await?;
+    let sessions: Sessions = details
+        .read("servers", "/v1/gateways?consistency=cached")
+        .await?;
     let servers: Vec<_> = sessions.all.into_iter().filter_map(server).collect();
     Ok(ServerList {
         applications: application(&servers).into_iter().collect(),

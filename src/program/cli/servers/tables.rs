@@ -15,8 +15,22 @@ const WIDE_CELL_NAMES_MAX: usize = 10;
 
 /// Prints one row for each application, and the findings.
 pub(super) fn applications(list: &ServerList, output: OutputOptions) -> Result<(), CommandError> {
-    let columns = ["application", "servers", "connections", "state", "hosts", "libraries", "keys", "carriers", "recent ends"];
-    let names_max = if output.format == Output::Wide { WIDE_CELL_NAMES_MAX } else { CELL_NAMES_MAX };
+    let columns = [
+        "application",
+        "servers",
+        "connections",
+        "state",
+        "hosts",
+        "libraries",
+        "keys",
+        "carriers",
+        "recent ends",
+    ];
+    let names_max = if output.format == Output::Wide {
+        WIDE_CELL_NAMES_MAX
+    } else {
+        CELL_NAMES_MAX
+    };
     let cell = |names: &[String]| or_none(listed_up_to(names, names_max));
 
     let mut table = output.table(&columns, &[]);
@@ -78,7 +92,19 @@ fn tally(counts: impl IntoIterator<Item = (&'static str, u64)>) -> String {
 
 /// Prints one row for each server.
 pub(super) fn processes(list: &ServerList, output: OutputOptions) -> Result<(), CommandError> {
-    let columns = ["server", "application", "connections", "state", "draining", "host", "pid", "library", "version", "key", "carrier"];
+    let columns = [
+        "server",
+        "application",
+        "connections",
+        "state",
+        "draining",
+        "host",
+        "pid",
+        "library",
+        "version",
+        "key",
+        "carrier",
+    ];
 
     let mut table = output.table(&columns, &["epoch", "remote", "lease left"]);
     for server in &list.servers {
@@ -107,7 +133,14 @@ pub(super) fn processes(list: &ServerList, output: OutputOptions) -> Result<(), 
 
 /// Prints one row for each ended server, and the latest advice for each cause.
 pub(super) fn ends(list: &ServerList, output: OutputOptions) -> Result<(), CommandError> {
-    let columns = ["server", "application", "cause", "connections", "host", "ended"];
+    let columns = [
+        "server",
+        "application",
+        "cause",
+        "connections",
+        "host",
+        "ended",
+    ];
 
     let mut table = output.table(&columns, &["epoch", "key", "carrier"]);
     for end in &list.ended {
@@ -119,7 +152,11 @@ pub(super) fn ends(list: &ServerList, output: OutputOptions) -> Result<(), Comma
             or_none(end.host.as_ref()),
             format!("{} ago", span(end.age_ms)),
         ];
-        let wide_cells = [end.epoch.to_string(), or_none(end.key.as_ref()), end.carrier.clone()];
+        let wide_cells = [
+            end.epoch.to_string(),
+            or_none(end.key.as_ref()),
+            end.carrier.clone(),
+        ];
         table.row(cells, wide_cells);
     }
     table.show()?;
@@ -137,7 +174,16 @@ pub(super) fn ends(list: &ServerList, output: OutputOptions) -> Result<(), Comma
 
 /// Prints one row for the refusals with the same cause and origin.
 pub(super) fn refusals(list: &ServerList, output: OutputOptions) -> Result<(), CommandError> {
-    let columns = ["cause", "count", "application", "host", "remote", "key", "latest", "message"];
+    let columns = [
+        "cause",
+        "count",
+        "application",
+        "host",
+        "remote",
+        "key",
+        "latest",
+        "message",
+    ];
 
     let mut table = output.table(&columns, &["app", "refused by"]);
     for refusal in &list.refused {
@@ -151,7 +197,10 @@ pub(super) fn refusals(list: &ServerList, output: OutputOptions) -> Result<(), C
             format!("{} ago", span(refusal.age_ms)),
             refusal.message.clone(),
         ];
-        table.row(cells, [or_none(refusal.app.as_ref()), refusal.process.clone()]);
+        table.row(
+            cells,
+            [or_none(refusal.app.as_ref()), refusal.process.clone()],
+        );
     }
     table.show()?;
 
@@ -162,8 +211,13 @@ pub(super) fn refusals(list: &ServerList, output: OutputOptions) -> Result<(), C
 /// Says how far a table reaches back, so that an empty one is not mistaken for good news.
 fn note_window(list: &ServerList, rows: &str) {
     if list.window_ms == 0 {
-        print::note(&format!("the process at --api reports no {rows}; upgrade it"));
+        print::note(&format!(
+            "the process at --api reports no {rows}; upgrade it"
+        ));
     } else {
-        print::note(&format!("these are the newest {rows} of the last {}", span(list.window_ms)));
+        print::note(&format!(
+            "these are the newest {rows} of the last {}",
+            span(list.window_ms)
+        ));
     }
 }

@@ -69,7 +69,10 @@ impl Usage {
     /// Names the servers that the end of this app cuts off.
     pub(in crate::cli) fn warn_of_ended_app(&self, id: &str) {
         let dependents = self.dependents(|server| server.app.as_deref() == Some(id));
-        self.warn(&dependents, "the servers have a valid key of an enabled app");
+        self.warn(
+            &dependents,
+            "the servers have a valid key of an enabled app",
+        );
     }
 
     fn warn(&self, dependents: &[Dependents<'_>], remedy: &str) {

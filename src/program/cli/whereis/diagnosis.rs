@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use switchboard_wire::http::{EndedServer, FindingLevel, Gateway, Server, ServerFinding, ServerList, UserBody};
+use switchboard_wire::http::{
+    EndedServer, FindingLevel, Gateway, Server, ServerFinding, ServerList, UserBody,
+};
 
 use crate::cli::CommandError;
 use crate::cli::details::Details;
@@ -138,7 +140,8 @@ impl Diagnosis {
         self.findings = list.findings;
         self.findings.retain(|finding| {
             let ended = self.ended_server.as_ref();
-            is_lockout(finding) || ended.is_some_and(|end| concerns(finding, end.app.as_deref(), &end.group))
+            is_lockout(finding)
+                || ended.is_some_and(|end| concerns(finding, end.app.as_deref(), &end.group))
         });
     }
 
@@ -155,7 +158,8 @@ impl Diagnosis {
 
     fn add_topics(&mut self, UserTopics { topics, unknown }: UserTopics) {
         if let Some(processes) = listed(&unknown) {
-            self.unknown.push(format!("topics: no answer from {processes}"));
+            self.unknown
+                .push(format!("topics: no answer from {processes}"));
         }
         if unknown.is_empty() || !topics.is_empty() {
             self.topics = Some(topics.into_iter().map(|topic| topic.topic).collect());

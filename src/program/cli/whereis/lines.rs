@@ -45,7 +45,10 @@ fn server(server: &Server) -> String {
 
     let state = server.state.as_str();
     let drain = if server.draining { " and draining" } else { "" };
-    labelled("server", &format!("{} is {state}{drain} ({description})", server.name))
+    labelled(
+        "server",
+        &format!("{} is {state}{drain} ({description})", server.name),
+    )
 }
 
 fn ended_server(server: &EndedServer) -> String {
@@ -58,7 +61,10 @@ fn ended_server(server: &EndedServer) -> String {
 
     let age = span(server.age_ms);
     let cause = server.cause.as_str().replace('_', " ");
-    labelled("server", &format!("{} ended {age} ago: {cause} ({description})", server.name))
+    labelled(
+        "server",
+        &format!("{} ended {age} ago: {cause} ({description})", server.name),
+    )
 }
 
 /// Known values, each behind its name.
@@ -70,7 +76,11 @@ fn description(fields: &[(&str, Option<&str>)]) -> String {
 }
 
 fn gateway(gateway: &GatewayOnPath) -> String {
-    let label = if gateway.is_carrier { "carrier" } else { "gateway" };
+    let label = if gateway.is_carrier {
+        "carrier"
+    } else {
+        "gateway"
+    };
     let state = match gateway.state {
         GatewayState::Serving => "is serving",
         GatewayState::Draining => "is draining",

@@ -37,7 +37,9 @@ pub struct WhereisArgs {
 pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
     let output = args.api.output;
     let client = ApiClient::new(&args.api)?;
-    let answer = client.get(&format!("/v1/users/{}", encoded(&args.user))).await?;
+    let answer = client
+        .get(&format!("/v1/users/{}", encoded(&args.user)))
+        .await?;
     let user: UserBody = match answer.parse(&format!("whereis {}", args.user)) {
         Ok(user) => user,
         Err(error) => {
@@ -55,7 +57,9 @@ pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
     fields["next_step"] = json!(next_step);
     output.body(&with_field(&answer.body, "diagnosis", &fields))?;
 
-    let explanation = output.is_text().then(|| format!("\n{}", lines::of(&diagnosis, &next_step)));
+    let explanation = output
+        .is_text()
+        .then(|| format!("\n{}", lines::of(&diagnosis, &next_step)));
     if !user.online {
         let message = offline(&user) + explanation.as_deref().unwrap_or_default();
         return Err(CommandError::new(Exit::NotFound, message));
@@ -67,6 +71,8 @@ pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
 }
 
 fn offline(user: &UserBody) -> String {
-    let as_of = user.revision.map(|revision| format!(" as of revision {revision}"));
+    let as_of = user
+        .revision
+        .map(|revision| format!(" as of revision {revision}"));
     format!("{} is offline{}", user.user, as_of.unwrap_or_default())
 }

@@ -98,7 +98,10 @@ fn of_server(server: &Server) -> Option<String> {
 
 fn of_offline(diagnosis: &Diagnosis) -> String {
     // The client may have connected to such a server since its last end.
-    let lockout = diagnosis.findings.iter().find(|finding| is_lockout(finding));
+    let lockout = diagnosis
+        .findings
+        .iter()
+        .find(|finding| is_lockout(finding));
     let lockout = lockout.map(|finding| format!("{LOCKED_OUT} {}", finding.remedy));
 
     match (of_record(diagnosis), lockout) {
@@ -115,7 +118,11 @@ fn of_record(diagnosis: &Diagnosis) -> Option<&str> {
     };
 
     // Both times have the same form, in UTC.
-    if record.logout.as_ref().is_some_and(|logout| logout.issued_before > end.at) {
+    if record
+        .logout
+        .as_ref()
+        .is_some_and(|logout| logout.issued_before > end.at)
+    {
         return Some(LOGGED_OUT);
     }
 
