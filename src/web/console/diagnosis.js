@@ -114,7 +114,7 @@ async function ofOffline(history, read) {
   /** @type {ServerList | null} */
   const list = await read('servers', epoch === undefined ? 'v1/servers' : `v1/servers?epoch=${epoch}`);
   const endedServer = list?.ended.find((end) => end.epoch === epoch) ?? null;
-  const findings = list?.findings.filter((one) => isLockout(one) || (endedServer && concerns(one, endedServer))) ?? [];
+  const findings = list?.findings.filter((finding) => mayKeepOffline(finding, endedServer)) ?? [];
 
   const gaps = [];
   if (history && history.logout === undefined) {
@@ -124,6 +124,20 @@ async function ofOffline(history, read) {
     gaps.push(`servers: no report from ${listed(list.unknown)}`);
   }
   return { endedServer, findings, gaps };
+}
+
+/**
+ * @param {ServerFinding} finding
+ * @param {EndedServer | null} end server of the user's last connection
+ */
+function mayKeepOffline(finding, end) {
+  if (end === null) {
+    return isLockout(finding);
+  }
+
+  // The refusal of an unknown key has no app.
+  const mayShareApp = finding.app === null || finding.app === end.app;
+  return (isLockout(finding) && mayShareApp) || concerns(finding, end);
 }
 
 /**

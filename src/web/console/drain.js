@@ -44,7 +44,8 @@ export function drainProgress({ id, connections }, all) {
     return { level: 'warn', text };
   }
   if (hasOtherCarrier(id, all)) {
-    return { level: 'warn', text: `${text} If a stream stays, check that its server knows and reaches another gateway.` };
+    const advice = 'If a stream stays, check that its server knows and reaches another gateway.';
+    return { level: 'warn', text: `${text} ${advice}` };
   }
   return { level: 'bad', text: `${text} ${nowhereToGo(carried)}` };
 }
@@ -128,7 +129,8 @@ function drain(id, all) {
   const carried = carriedBy(id, all);
   const streams = count(carried.length, 'stream');
 
-  const leaving = connections === 0 ? '.' : `, and tells its ${clients} to leave. ${destinations(othersOf(id, all))}`;
+  const hasOnlyStreams = connections === 0 && carried.length > 0;
+  const leaving = hasOnlyStreams ? '.' : `, and tells its ${clients} to leave. ${destinations(othersOf(id, all))}`;
   const moving = hasOtherCarrier(id, all)
     ? h('p', {}, `It asks your servers to move ${streams} to another gateway, which takes no user offline.`)
     : h('p', { class: 'notice bad' }, nowhereToGo(carried));

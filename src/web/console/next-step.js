@@ -100,7 +100,8 @@ function ofServer({ name, state }) {
 function ofOffline(diagnosis) {
   // The client may have connected to such a server since its last end.
   const lockout = diagnosis.findings.find(isLockout);
-  const steps = [ofRecord(diagnosis), lockout && `${LOCKED_OUT} ${lockout.remedy}`];
+  const isExplained = diagnosis.history?.last_end?.cause === 'key_revoked';
+  const steps = [ofRecord(diagnosis), lockout && !isExplained && `${LOCKED_OUT} ${lockout.remedy}`];
   return steps.filter(Boolean).join(' ') || NO_CONNECTION;
 }
 

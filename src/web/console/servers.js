@@ -1,7 +1,7 @@
 /**
  * Servers on session streams: their list, their states, and the findings of the cluster about them.
  *
- * @import { Application, EndCause, Server, ServerFinding, ServerList } from './bodies.js'
+ * @import { Application, EndCause, EndedServer, Server, ServerFinding, ServerList } from './bodies.js'
  * @import { Finding, State } from './health.js'
  */
 import { reachesCluster } from './access.js';
@@ -15,6 +15,9 @@ const REFRESH_MS = 2000;
 
 /** Longest wait for the list. A read that hangs must not keep an old verdict on the screen. */
 const READ_WITHIN_MS = 15_000;
+
+/** Time for which the cluster warns of a failed server that has returned. */
+const FAILURE_MS = 60_000;
 
 /** Kinds of findings that prove that pushes don't arrive. */
 const CERTAIN = ['stalled', 'silent', 'detached', 'key_revoked'];
@@ -142,7 +145,14 @@ export function ofServers(list) {
     const title = 'The state of servers is not known';
     return [{ level: 'warn', effect: UNCONFIRMED, title, text: sentence(list.message) }];
   }
-  return list?.findings.map(asFinding) ?? [];
+  if (list === null) {
+    return [];
+  }
+
+  return list.findings.map((finding) => {
+    const effect = effectOf(finding, list.ended);
+    return { ...asFinding(finding), ...(effect !== null && { effect }) };
+  });
 }
 
 /**
@@ -168,9 +178,7 @@ export function ofMissingReports(list, unreported) {
  * @param {ServerFinding} finding
  * @returns {Finding}
  */
-export function asFinding(finding) {
-  const { kind, level, group, app, title, text, remedy } = finding;
-  const effect = effectOf(finding);
+export function asFinding({ kind, level, group, app, title, text, remedy }) {
   return {
     kind,
     level,
@@ -179,7 +187,6 @@ export function asFinding(finding) {
     remedy: plain(remedy),
     path: [kind === 'no_carrier' ? 'gateways' : 'servers'],
     ...(group !== null && { query: applicationQuery(group, app) }),
-    ...(effect !== null && { effect }),
   };
 }
 
@@ -187,13 +194,25 @@ export function asFinding(finding) {
  * Headline for a finding; `null` if all users can be reached.
  *
  * @param {ServerFinding} finding
+ * @param {EndedServer[]} ended
  */
-function effectOf({ kind, level }) {
+function effectOf(finding, ended) {
+  const { kind, level } = finding;
   if (kind === 'unknown') {
     return UNCONFIRMED;
   }
   if (level !== 'bad') {
-    return null;
+    return kind === 'cut_off' && isLasting(finding, ended) ? MAY_BE_UNREACHED : null;
   }
   return CERTAIN.includes(kind) ? UNREACHED : MAY_BE_UNREACHED;
+}
+
+/**
+ * Whether a warning outlasts its ends. Then a server has not returned, and may still hold clients.
+ *
+ * @param {ServerFinding} finding
+ * @param {EndedServer[]} ended
+ */
+function isLasting(finding, ended) {
+  return !ended.some((end) => end.cause === 'cut_off' && end.age_ms <= FAILURE_MS && concerns(finding, end));
 }

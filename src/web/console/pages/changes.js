@@ -75,7 +75,8 @@ function changeInWords(change) {
  * @returns {Change}
  */
 function withCause(change, end) {
-  const isPart = change.type === 'connection.closed' && change.revision === end?.revision && change.gateway === end.gateway;
+  const isPart =
+    change.type === 'connection.closed' && change.revision === end?.revision && change.gateway === end.gateway;
   return isPart && end.cause !== undefined ? { ...change, cause: end.cause } : change;
 }
 

@@ -40,7 +40,7 @@ export function page({ signal }) {
     key: (/** @type {Key} */ key) => JSON.stringify([key.app, key.name]),
     empty: 'There is no key.',
     columns: [
-      { title: 'Name', kind: 'wide', cell: (key) => name(fullName(key)) },
+      { title: 'Name', cell: (key) => name(fullName(key)) },
       { title: 'Roles', cell: (key) => key.roles.join(', ') },
       { title: 'Reaches', kind: 'wide', cell: reaches },
       { title: 'Used by', kind: 'wide', cell: (key) => servers && usage(key, servers) },

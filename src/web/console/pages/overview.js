@@ -161,7 +161,8 @@ function tiles(stats) {
   const kinds = stats && health.byKind(stats.gateways);
   /** @type {[string, number | null | undefined][]} */
   const values = [
-    ['Users online', stats?.users],
+    // The directory counts the users of an ended session until it has freed their entries.
+    ['Users online', stats && Math.min(stats.users, stats.connections)],
     ['Connections', stats?.connections],
     ['Gateways', kinds?.gateways.length],
     ['Topics', stats?.topics],

@@ -8,7 +8,15 @@ import { count, duration, listed, number, sentence } from '../format.js';
 import { byAttention } from '../health.js';
 import { applicationLink, serversLink, sessionLink } from '../links.js';
 import { findingList, stateMark } from '../marks.js';
-import { asFinding, ENDS, followServers, ofServers, serversInWords, stateOfApplication, stateOfServer } from '../servers.js';
+import {
+  asFinding,
+  ENDS,
+  followServers,
+  ofServers,
+  serversInWords,
+  stateOfApplication,
+  stateOfServer,
+} from '../servers.js';
 import { table } from '../table.js';
 
 /** Rows of a table that are shown before the reader asks for more. */
@@ -176,7 +184,7 @@ export function applicationTable() {
       { title: 'Servers', kind: 'number', cell: (row) => number(row.servers) },
       { title: 'Connections', kind: 'number', cell: (row) => number(row.connections) },
       { title: 'Hosts', kind: 'wide', narrow: 'hidden', cell: (row) => names(row.hosts) },
-      { title: 'Keys', kind: 'wide', cell: (row) => names(row.keys) },
+      { title: 'Keys', cell: (row) => names(row.keys) },
       { title: 'Recent ends', kind: 'wide', cell: endsInWords },
     ],
   });
@@ -204,7 +212,7 @@ function serverTable() {
       { title: 'State', kind: 'line', narrow: 'bare', cell: (server) => stateMark(stateOfServer(server)) },
       { title: 'Host', kind: 'wide', cell: (server) => optional(server.host) },
       { title: 'Library', kind: 'wide', narrow: 'hidden', cell: (server) => optional(libraryOf(server)) },
-      { title: 'Key', kind: 'wide', narrow: 'hidden', cell: (server) => optional(server.key) },
+      { title: 'Key', narrow: 'hidden', cell: (server) => optional(server.key) },
       { title: 'Carrier', kind: 'wide', cell: (server) => sessionLink(server.carrier) },
       { title: 'Connections', kind: 'number', cell: (server) => number(server.connections) },
     ],

@@ -35,8 +35,8 @@ export function userState(user, isExact, diagnosis) {
   const advice = isExact ? [h('strong', {}, 'If pushes are missing: '), step] : NO_MAJORITY;
   return [
     h('p', {}, presence(user, diagnosis)),
-    h('p', { class: 'notice', role: 'status' }, advice),
     facts.length > 0 && h('dl', { class: 'diagnosis' }, facts),
+    h('p', { class: 'notice', role: 'status' }, advice),
   ];
 }
 
@@ -81,7 +81,8 @@ function banLine({ until, reason }) {
  */
 function serverLine(server, state, library) {
   const { group, app, host, key } = server;
-  const details = [host && `host ${host}`, library, key && `key ${key}`].flatMap((text) => (text ? [', ', name(text)] : []));
+  const texts = [host && `host ${host}`, library, key && `key ${key}`];
+  const details = texts.flatMap((text) => (text ? [', ', name(text)] : []));
   const description = h('div', { class: 'hint' }, applicationLink(group, app), details);
   return fact('Server', stateMark(state), ': ', link(['servers', server.name], name(server.name)), description);
 }

@@ -181,6 +181,7 @@ test('a thousand failing servers get one finding', () => {
 test('the headline follows the findings of the cluster about servers', () => {
   assert.deepEqual(firstScreen(servers()), [FINE]);
   assert.deepEqual(firstScreen(servers(['refused', 'bad'])), ['Some users may be out of reach', 'refused']);
+  assert.deepEqual(firstScreen(servers(['cut_off', 'warn'])), ['Some users may be out of reach', 'cut_off']);
 
   const late = [gateway('gw-1'), gateway('chat', { carrier: 'gw-1', lease_remaining_ms: 1000 })];
   assert.deepEqual(firstScreen(servers(['silent', 'bad']), late), ['Some users can’t be reached', 'silent']);
