@@ -92,8 +92,9 @@ impl UserRecord {
 
         if let Some(ban) = &self.ban {
             let until = ban.until.as_deref().unwrap_or("the ban is removed");
-            let reason = ban.reason.as_deref().unwrap_or("no reason given");
-            lines.push(labelled("ban", &format!("banned until {until} ({reason})")));
+            let reason = ban.reason.as_ref().map(|reason| format!(" ({reason})"));
+            let reason = reason.unwrap_or_default();
+            lines.push(labelled("ban", &format!("banned until {until}{reason}")));
         }
 
         if let Some(logout) = &self.logout {

@@ -146,6 +146,9 @@ async fn lists_tell_servers_from_gateways_and_crashes_from_stops() {
     operator
         .until("history ann", 0, &["last end: closed"])
         .await;
+    operator
+        .until("gateways drain worker-1", 0, &["has ended"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,7 +174,7 @@ async fn a_drain_ends_when_its_streams_have_moved_and_fails_if_they_can_not() {
         .until("status", 0, &["2 gateways (2 drained)", "nowhere to go"])
         .await;
 
-    // The server is not drained and has a URL, but takes no clients of gateways.
+    // The server is not drained, but takes no clients of gateways.
     operator
         .expect("status --wait=clients --timeout 500ms", 5, &[])
         .await;

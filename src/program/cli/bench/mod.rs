@@ -14,11 +14,11 @@ use std::time::Duration;
 use clap::Args;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::{net, random};
+use switchboard_wire::http::Gateways;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::http::ApiClient;
-use super::sessions::Sessions;
 use super::times::time_limit;
 use super::{ApiOptions, CommandError, Exit, print};
 use crate::shutdown::Shutdown;
@@ -175,10 +175,12 @@ async fn urls(args: &BenchArgs, client: &ApiClient) -> Result<Vec<WebSocketUrl>,
     let usage = |why: String| CommandError::new(Exit::Usage, format!("bench: {why}"));
     let mut given = args.urls.clone();
     if given.is_empty() {
-        // A server may announce a URL, too, but speaks a protocol of its own there.
-        let sessions: Sessions = client.get("/v1/gateways").await?.parse("bench")?;
-        let open = sessions.gateways().filter(|gateway| !gateway.draining);
-        given = open.filter_map(|gateway| gateway.url.clone()).collect();
+        let list: Gateways = client.get("/v1/gateways").await?.parse("bench")?;
+        let open = list
+            .gateways
+            .into_iter()
+            .filter(|gateway| !gateway.draining);
+        given = open.filter_map(|gateway| gateway.url).collect();
     }
     if given.is_empty() {
         return Err(usage(String::from(

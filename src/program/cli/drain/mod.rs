@@ -12,6 +12,7 @@ use switchboard_wire::http::{DrainBody, DrainReport};
 use tokio::time::{Instant, sleep};
 
 use self::load::Load;
+use super::answer::Answer;
 use super::first_commands::quoted;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::name_kind::NameKind;
@@ -78,6 +79,10 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
 
     let report: DrainReport = answer.parse("gateways drain")?;
     let name = &report.drain.gateway;
+    if args.api.output.is_text() && is_ended_server(&client, &report).await {
+        return print::sentence(&format!("{name} has ended, so there is nothing to drain"));
+    }
+
     let outcome = if !report.drain.live {
         "has no session now, and will accept no clients when it is back"
     } else if args.no_wait {
@@ -93,6 +98,18 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
         ))?;
     }
     Ok(())
+}
+
+/// Whether the drain has found no session and left no mark. A gateway keeps its mark.
+async fn is_ended_server(client: &ApiClient, report: &DrainReport) -> bool {
+    if report.drain.live {
+        return false;
+    }
+
+    let name = &report.drain.gateway;
+    let answer = list_sessions(client, report).await;
+    let sessions = answer.and_then(|answer| answer.parse::<Sessions>("gateways list"));
+    sessions.is_ok_and(|all| all.named(name).is_none() && !all.drained_absent.contains(name))
 }
 
 /// Describes a drain that has begun, and warns if it can't finish.
@@ -163,10 +180,14 @@ async fn wait(
     })
 }
 
+async fn list_sessions(client: &ApiClient, report: &DrainReport) -> Result<Answer, CommandError> {
+    let revision = report.drain.revision;
+    let path = format!("/v1/gateways?all_apps=true&min_revision={revision}");
+    client.get(&path).await
+}
+
 async fn read_load(client: &ApiClient, report: &DrainReport) -> Result<Load, CommandError> {
-    let drain = &report.drain;
-    let path = format!("/v1/gateways?all_apps=true&min_revision={}", drain.revision);
-    let answer = client.get(&path).await?;
+    let answer = list_sessions(client, report).await?;
     if answer.status == StatusCode::FORBIDDEN
         && let Some(load) = Load::of_idle(report)
     {
@@ -174,7 +195,7 @@ async fn read_load(client: &ApiClient, report: &DrainReport) -> Result<Load, Com
     }
 
     let sessions: Sessions = answer.parse("gateways list")?;
-    Ok(Load::of(&drain.gateway, &sessions))
+    Ok(Load::of(&report.drain.gateway, &sessions))
 }
 
 fn show_progress(name: &str, load: Option<&Load>) {

@@ -139,9 +139,14 @@ impl Diagnosis {
         self.ended_server = list.ended.into_iter().find(|end| Some(end.epoch) == epoch);
         self.findings = list.findings;
         self.findings.retain(|finding| {
-            let ended = self.ended_server.as_ref();
-            is_lockout(finding)
-                || ended.is_some_and(|end| concerns(finding, end.app.as_deref(), &end.group))
+            let Some(end) = &self.ended_server else {
+                return is_lockout(finding);
+            };
+
+            // The refusal of an unknown key has no app.
+            let may_share_app = finding.app.is_none() || finding.app == end.app;
+            (is_lockout(finding) && may_share_app)
+                || concerns(finding, end.app.as_deref(), &end.group)
         });
     }
 

@@ -1,6 +1,6 @@
 //! Diagnosis of a user as lines for people.
 
-use switchboard_wire::http::{EndedServer, Server};
+use switchboard_wire::http::{EndedServer, Server, ServerState};
 
 use super::diagnosis::{Diagnosis, GatewayOnPath, GatewayState};
 use crate::cli::phrases::{labelled, listed_up_to, span};
@@ -43,7 +43,10 @@ fn server(server: &Server) -> String {
         ("carrier", Some(&server.carrier)),
     ]);
 
-    let state = server.state.as_str();
+    let state = match server.state {
+        ServerState::Unknown => "in an unknown state",
+        state => state.as_str(),
+    };
     let drain = if server.draining { " and draining" } else { "" };
     labelled(
         "server",

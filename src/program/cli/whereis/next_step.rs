@@ -1,6 +1,6 @@
 //! Next step for an operator whose user gets no pushes. The console has the same sentences.
 
-use switchboard_wire::http::{Server, ServerState, UserBody};
+use switchboard_wire::http::{Server, ServerEndCause, ServerState, UserBody};
 
 use super::diagnosis::{Diagnosis, GatewayOnPath, GatewayState, is_lockout};
 
@@ -104,7 +104,12 @@ fn of_offline(diagnosis: &Diagnosis) -> String {
         .find(|finding| is_lockout(finding));
     let lockout = lockout.map(|finding| format!("{LOCKED_OUT} {}", finding.remedy));
 
+    let last_end = diagnosis.record.last_end.as_ref();
+    let tells_of_lockout =
+        last_end.is_some_and(|end| end.cause == ServerEndCause::KeyRevoked.as_str());
+
     match (of_record(diagnosis), lockout) {
+        (Some(step), _) if tells_of_lockout => step.to_owned(),
         (Some(step), Some(lockout)) => format!("{step} {lockout}"),
         (None, Some(lockout)) => lockout,
         (step, None) => step.unwrap_or(NO_CONNECTION).to_owned(),
