@@ -431,7 +431,9 @@ pub(super) async fn explain(error: &ClientError) -> String {
             format!("{error}: no host has this name, so correct it")
         }
         ClientError::Connect { .. } => {
-            format!("{error}: start the process there, or correct the address")
+            format!(
+                "{error}: start the process there, or correct the address to that of --listen-api"
+            )
         }
         ClientError::Timeout { .. } => {
             format!("{error}: the process hangs, or the port speaks no HTTP")

@@ -10,6 +10,7 @@ use crate::config::blanks;
 const PHRASES: &[(&str, &str)] = &[
     ("version", "--version"),
     ("-v", "--version"),
+    ("help NAME", "NAME --help"),
     // Commands without their group.
     ("drain", "gateways drain"),
     ("undrain", "gateways undrain"),

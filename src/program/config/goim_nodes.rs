@@ -17,6 +17,7 @@ const HEARTBEAT_RANGE: RangeInclusive<Duration> =
 
 /// Settings of all gateways for clients of goim, as a directory node reports them.
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Clients of goim")]
 pub struct GoimNodesArgs {
     /// Port announced to clients of goim for the TCP listeners of all gateways. 0: there are none
     #[arg(long, value_name = "N", env = "SWITCHBOARD_ADVERTISE_GOIM", default_value_t = GoimNodes::default().tcp_port)]

@@ -14,7 +14,7 @@ use super::units::{bytes, bytes_text, duration, time_text};
 pub struct ResumeArgs {
     /// Time within which a client can resume its connection and get missed messages. 0s disables
     /// resumption
-    #[arg(long, value_name = "TIME", env = "SWITCHBOARD_RESUME_WINDOW", default_value = time_text(ClientLimits::default().resume_window), value_parser = duration)]
+    #[arg(long, help_heading = HEADING, value_name = "TIME", env = "SWITCHBOARD_RESUME_WINDOW", default_value = time_text(ClientLimits::default().resume_window), value_parser = duration)]
     pub resume_window: Duration,
 
     /// Maximum messages in the replay buffer of one client. A client that missed more starts

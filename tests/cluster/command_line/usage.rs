@@ -12,6 +12,7 @@ use crate::harness::verb;
 const SLIPS: &str = "\
 version => --version
 drain gw-1 => gateways drain gw-1
+help drain => gateways drain --help
 gateway drain gw-1 => gateways drain gw-1
 servers drain chat-1 => gateways drain chat-1
 push alice => push user alice
