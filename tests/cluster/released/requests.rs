@@ -265,7 +265,19 @@ impl Run {
         }
     }
 
+    /// Waits until the node has its link for queries to the gateway. On a busy machine, the
+    /// handshake can take longer than the first query waits for it.
+    async fn wait_linked(&self) {
+        let api = self.cluster.node(1).api();
+        crate::harness::eventually("the gateway names its subscriber", async || {
+            let answer = self.cluster.http.get(&api, "/v1/topics/room/members").await;
+            answer.body.to_string().contains("alice").then_some(())
+        })
+        .await;
+    }
+
     async fn requests(&mut self) {
+        self.wait_linked().await;
         self.send_all([REQUESTS, LATER_REQUESTS]).await;
         let (api, gateway) = (
             self.cluster.node(1).api(),
