@@ -8,6 +8,7 @@ import http.client
 import math
 import os
 import re
+import socket
 import ssl
 import threading
 import time
@@ -24,9 +25,11 @@ from sandbox import background, expect, faults, wait_for
 # Seconds by which names and Services follow the pods.
 LAG = 2.0
 
+PROBES = ("startupProbe", "livenessProbe", "readinessProbe")
+
 # Fields of a container that the stand-in honours, or that do not change its process.
 KNOWN = {"name", "image", "imagePullPolicy", "args", "env", "ports", "resources", "securityContext", "volumeMounts"}
-KNOWN |= {"startupProbe", "livenessProbe", "readinessProbe", "lifecycle"}
+KNOWN |= {"command", "lifecycle", *PROBES}
 KNOWN |= {"terminationMessagePath", "terminationMessagePolicy"}
 
 
@@ -34,8 +37,18 @@ def expand(text: str, variables: dict[str, str]) -> str:
     return re.sub(r"\$\$|\$\((\w+)\)", lambda found: variables.get(found[1], found[0]) if found[1] else "$", text)
 
 
-def port_of(container: Json, name: str) -> int:
+def port_of(container: Json, name: str | int) -> int:
+    if isinstance(name, int):
+        return name
     return next(int(port["containerPort"]) for port in container["ports"] if port["name"] == name)
+
+
+def accepts(address: Address, timeout: float) -> bool:
+    try:
+        socket.create_connection(address, timeout).close()
+    except OSError:
+        return False
+    return True
 
 
 class Pod:
@@ -75,9 +88,9 @@ class Pod:
             self.api.core("DELETE", f"pods/{self.name}", {"gracePeriodSeconds": 0})
 
     def start(self, container: Container) -> None:
-        arguments = [expand(argument, container.environment) for argument in self.template["args"]]
+        command = self.template.get("command", ["/switchboard"]) + self.template.get("args", [])
         self.started = time.monotonic()
-        container.start(["/switchboard", *arguments])
+        container.start([expand(word, container.environment) for word in command])
 
     def restart(self, container: Container) -> None:
         reason = self.kubelet.expected_exits.pop(self.name, None)
@@ -86,13 +99,16 @@ class Pod:
         self.start(container)
 
     def make_container(self) -> Container:
-        rights, image = self.spec["securityContext"], self.kubelet.image
-        volumes = {volume["name"]: self.folder(volume, rights["fsGroup"]) for volume in self.spec["volumes"]}
-        mounts = [Mount(volumes[m["name"]], m["mountPath"], "readOnly" in m) for m in self.template["volumeMounts"]]
+        rights = self.spec["securityContext"]
+        groups = [rights["fsGroup"]] if "fsGroup" in rights else []
+        image = self.kubelet.other_images.get(self.template["image"], self.kubelet.image)
+        volumes = {volume["name"]: self.folder(volume, rights["fsGroup"]) for volume in self.spec.get("volumes", [])}
+        wanted = self.template.get("volumeMounts", [])
+        mounts = [Mount(volumes[mount["name"]], mount["mountPath"], "readOnly" in mount) for mount in wanted]
         interface = self.kubelet.network.attach(self.kubelet.is_ipv6)
         self.address = interface.address
         user, host_name = f"{rights['runAsUser']}:{rights['runAsGroup']}", self.spec.get("hostname", self.name)
-        return Container(self.name, image, interface, host_name, user, [rights["fsGroup"]], self.variables(), mounts)
+        return Container(self.name, image, interface, host_name, user, groups, self.variables(), mounts)
 
     def folder(self, volume: Json, group: int) -> Path:
         """Contents of a volume, which belongs to root and the group of the pod."""
@@ -121,6 +137,9 @@ class Pod:
             source = variable.get("valueFrom", {})
             if key := source.get("configMapKeyRef"):
                 found[variable["name"]] = self.api.get(f"configmaps/{key['name']}")["data"][key["key"]]
+            elif key := source.get("secretKeyRef"):
+                encoded = self.api.get(f"secrets/{key['name']}")["data"][key["key"]]
+                found[variable["name"]] = base64.b64decode(encoded).decode()
             elif source:
                 found[variable["name"]] = fields[source["fieldRef"]["fieldPath"]]
             else:
@@ -129,9 +148,10 @@ class Pod:
 
     def supervise(self, container: Container) -> None:
         """Runs the probes until the pod is deleted or its process ends."""
-        failures = dict.fromkeys(("startupProbe", "livenessProbe", "readinessProbe"), 0)
+        failures = {kind: 0 for kind in PROBES if kind in self.template}
         due = {kind: self.started + self.template[kind].get("initialDelaySeconds", 0) for kind in failures}
-        active = ["startupProbe"]
+        after_startup = [kind for kind in failures if kind != "startupProbe"]
+        active = ["startupProbe"] if "startupProbe" in failures else after_startup
         while not self.deleted.wait(0.2) and container.process.poll() is None:
             for kind in [kind for kind in active if due[kind] <= time.monotonic()]:
                 probe = self.template[kind]
@@ -140,13 +160,16 @@ class Pod:
                 has_failed = failures[kind] >= probe["failureThreshold"]
                 if kind != "readinessProbe":
                     expect(not has_failed, f"{self.name} fails its {kind}")
-                    active = active if failures[kind] else ["livenessProbe", "readinessProbe"]
+                    active = active if failures[kind] else after_startup
                 elif has_failed if self.is_ready else not failures[kind]:
                     self.is_ready = not self.is_ready
                     self.first_ready = min(self.first_ready, time.monotonic())
                     self.report("Running")
 
     def passes(self, probe: Json) -> bool:
+        if "tcpSocket" in probe:
+            return accepts((self.address, port_of(self.template, probe["tcpSocket"]["port"])), probe["timeoutSeconds"])
+
         request, timeout = probe["httpGet"], probe["timeoutSeconds"]
         port = port_of(self.template, request["port"])
         connection = http.client.HTTPConnection(self.address, port, timeout)
@@ -183,6 +206,8 @@ class Kubelet:
     def __init__(self, api: ControlPlane, network: Network, image: Path, is_ipv6: bool = False) -> None:
         self.api, self.network, self.image, self.is_ipv6 = api, network, image, is_ipv6
         self.pods: dict[str, Pod] = {}
+        # Images by their names. Every further name stands for `image`.
+        self.other_images: dict[str, Path] = {}
         # Pods for which this is false stay pending.
         self.can_place: Callable[[Json], bool] = lambda _: True
         # Pods whose process may end once and is started again, with the reason in its log.
@@ -235,7 +260,8 @@ class Kubelet:
             if spec["clusterIP"] == "None":
                 names |= {f"{pod.name}.{host}": [pod.address] for pod in pods if pod.spec.get("subdomain") == name}
                 continue
-            names[host] = [spec["clusterIP"]]
+            # The search list of a pod completes the short name.
+            names[host] = names[name] = [spec["clusterIP"]]
             for port in spec["ports"]:
                 targets = [(pod.address, port_of(pod.template, port["targetPort"])) for pod in pods]
                 endpoints[spec["clusterIP"], port["port"]] = targets

@@ -25,13 +25,13 @@ PAUSE = 0.04
 class Load:
     """Clients that stay connected until the test ends."""
 
-    def __init__(self, url: str, api: str, key: str, tokens: list[str]) -> None:
+    def __init__(self, url: str, api: str, key: str, tokens: list[str], clients: str = "clients.mjs") -> None:
         self.api, self.headers = api, {"Authorization": f"Bearer {key}"}
         self.numbers = itertools.count()
         self.received: Counter[tuple[str, int]] = Counter()
         self.gateways: dict[str, list[str]] = {user: [] for user in USERS}
         self.is_judged = False
-        script = ["node", "--experimental-websocket", str(Path(__file__).with_name("clients.mjs")), url]
+        script = ["node", "--experimental-websocket", str(Path(__file__).with_name(clients)), url]
         with Path("logs/clients").open("wb") as log:
             users = [f"{user}={token}" for user, token in zip(USERS, tokens, strict=True)]
             self.clients = subprocess.Popen([*script, *users], stdout=subprocess.PIPE, stderr=log)
@@ -98,13 +98,8 @@ class Load:
             time.sleep(0.2)
 
     @contextmanager
-    def judged(self, *, moves_all: bool = True) -> Iterator[None]:
-        """Pushes without a pause. Each push has to arrive once, and no user may appear offline.
-
-        With `moves_all`, the work has to last, and to move every client.
-        """
-        self.is_judged = True
-        marks: list[str] = []
+    def pushing(self) -> Iterator[list[tuple[tuple[str, int], int]]]:
+        """Pushes without a pause, and lists the results of `deliver`. Each push has to arrive once."""
         results: list[tuple[tuple[str, int], int]] = []
         done = threading.Event()
 
@@ -113,13 +108,24 @@ class Load:
             while not done.wait(PAUSE):
                 results.append(self.deliver(self.api, next(users)))
 
-        background(self.watch, marks)
-        wait_for("the watch", lambda: marks)
         sender = background(send)
-        yield
+        yield results
         done.set()
         sender.join()
         self.expect_once([push for push, _ in results])
+
+    @contextmanager
+    def judged(self, *, moves_all: bool = True) -> Iterator[None]:
+        """Pushes without a pause. Each push has to arrive once, and no user may appear offline.
+
+        With `moves_all`, the work has to last, and to move every client.
+        """
+        self.is_judged = True
+        marks: list[str] = []
+        background(self.watch, marks)
+        wait_for("the watch", lambda: marks)
+        with self.pushing() as results:
+            yield
         _, last = self.push(self.api, USERS[0], next(self.numbers))
         wait_for("the watch to catch up", lambda: int(marks[-1]) >= last["revision"])
         self.is_judged = False

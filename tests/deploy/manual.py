@@ -15,13 +15,18 @@ from sandbox import ROOT, background, expect, run, step
 StandIn = Callable[[list[str], Sequence[int]], int]
 
 
-def follow(page: str, heading: str, examples: dict[str, str] | None = None) -> None:
-    """Runs the `sh` blocks below a heading of a page in docs/operate, with other example values."""
-    step(f"{page}: {heading}")
+def blocks(page: str, heading: str, language: str) -> list[str]:
+    """Code blocks below a heading of a page in docs/operate."""
     sections = re.split(r"^##+ (.*)\n", (ROOT / "docs/operate" / page).read_text(), flags=re.MULTILINE)
-    blocks = re.findall(r"^```sh\n(.*?)^```", sections[sections.index(heading) + 1], re.MULTILINE | re.DOTALL)
-    expect(blocks, f"{page} has no commands below {heading}")
-    for block in blocks:
+    found = re.findall(rf"^```{language}\n(.*?)^```", sections[sections.index(heading) + 1], re.MULTILINE | re.DOTALL)
+    expect(found, f"{page} has no {language} block below {heading}")
+    return found
+
+
+def follow(page: str, heading: str, examples: dict[str, str] | None = None) -> None:
+    """Runs the `sh` blocks below a heading, with other example values."""
+    step(f"{page}: {heading}")
+    for block in blocks(page, heading, "sh"):
         for example, value in (examples or {}).items():
             block = block.replace(example, value)
         shell(block)

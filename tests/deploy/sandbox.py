@@ -23,6 +23,7 @@ STEP_LIMIT = 300
 
 # Variables that reach a test.
 CHOICES = (
+    "CARGO_TARGET_DIR",
     "PROCEDURES",
     "PROCEDURES_LONG",
     "SWITCHBOARD_SEED",
