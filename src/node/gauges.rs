@@ -195,7 +195,8 @@ impl Gauges {
             let directory = self.state.read();
             let stats = directory.stats();
             self.set("switchboard_entries", stats.connections as f64);
-            self.set("switchboard_users_online", stats.users as f64);
+            let users = stats.users.min(stats.connections);
+            self.set("switchboard_users_online", users as f64);
             self.set("switchboard_sessions", stats.sessions as f64);
             self.show_sessions(&SessionCounts::of(&directory));
 

@@ -158,7 +158,8 @@ async fn stats(
     let gateways = bodies(&sessions, &view.drains(), &leases(&*api.backend).await);
     let stats = Stats {
         connections: counts.connections,
-        users: counts.users,
+        // The count includes the users of ended sessions until their memory is freed.
+        users: counts.users.min(counts.connections),
         topics: topics(&api).await,
         gateways,
         revision: read.revision,
@@ -219,7 +220,7 @@ async fn stats_of(backend: &dyn Backend, state: &Directory, app: Option<&str>) -
 
     Stats {
         connections: counts.connections,
-        users: counts.users,
+        users: counts.users.min(counts.connections),
         topics,
         gateways,
         revision: sessions.revision,

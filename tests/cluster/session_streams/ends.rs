@@ -147,6 +147,51 @@ async fn each_end_of_a_server_has_its_cause_and_a_replay_counts_none_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_knows_of_a_revoked_key_and_a_release_can_replay_that_end() {
+    let Some(released) = released_program("bd4421c0") else {
+        return;
+    };
+    let mut cluster = Cluster::start_secured(3, 1).await;
+    let carrier = cluster.gateway("gw-1").api();
+    let key = cluster.create_key("chat", &["gateway"]).await;
+    let chat = Stream::try_open(&carrier, key.key()).await.unwrap();
+    let mut chat = chat.attached("chat", 1, None).await;
+    chat.register(&["ann"], &[]).await;
+
+    send(&cluster, Method::DELETE, "/v1/keys/chat", Value::Null).await;
+    expect_end(&cluster, "ann", "died", "key_revoked").await;
+
+    let node = cluster.nodes.get_mut(&3).unwrap();
+    node.kill();
+    node.launch().program = released;
+    node.restart().await;
+    cluster.wait_ready().await;
+
+    let api = cluster.node(3).api();
+    let ann = eventually("the released node answers", async || {
+        let answer = cluster.http.try_get(&api, "/v1/users/ann").await;
+        answer.filter(|answer| answer.status == 200)
+    })
+    .await;
+    assert_eq!(ann.body["online"], false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn totals_show_no_users_after_the_crash_of_the_last_server() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut chat = Stream::start(&cluster, "gw-1", "chat").await;
+
+    // An exclusive place stays in memory for a lease after the crash.
+    let ann = json!({ "op": "register", "serial": 1, "user": "ann", "policy": "oldest_wins" });
+    chat.sync(json!({ "seq": 1, "ops": [ann] })).await;
+    drop(chat);
+    expect_end(&cluster, "ann", "died", "crashed").await;
+
+    let totals = send(&cluster, Method::GET, "/v1/stats", Value::Null).await;
+    assert_eq!(totals["users"], 0, "{totals}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_loop_is_counted_in_full_and_logged_in_part() {
     const CRASHES: u64 = 40;
     let cluster = Cluster::start(1, 1).await;

@@ -161,8 +161,7 @@ function tiles(stats) {
   const kinds = stats && health.byKind(stats.gateways);
   /** @type {[string, number | null | undefined][]} */
   const values = [
-    // The directory counts the users of an ended session until it has freed their entries.
-    ['Users online', stats && Math.min(stats.users, stats.connections)],
+    ['Users online', stats?.users],
     ['Connections', stats?.connections],
     ['Gateways', kinds?.gateways.length],
     ['Topics', stats?.topics],
