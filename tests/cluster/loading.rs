@@ -6,9 +6,9 @@ use serde_json::json;
 use switchboard_client::wire::peer::{Failure, WatchFrame, WatchFrom, Who};
 use switchboard_client::wire::request::DirectoryRequest;
 use switchboard_client::{Directory, Settings};
-use switchboard_test_kit::{Authority, TlsClient};
+use switchboard_test_kit::{Authority, TlsClient, released_program};
 
-use crate::harness::{Answer, Cluster, Http, Load, Process, eventually};
+use crate::harness::{Answer, Cluster, Http, Load, PROGRAM, Process, eventually};
 
 /// Rule of a disk that holds a load until the disk is healed.
 const HOLD: &str = "pread hold in .snapshot";
@@ -214,6 +214,26 @@ async fn a_loading_node_makes_a_majority_with_the_leader_and_with_its_successor(
     node(&mut cluster, other).restart().await;
     assert_eq!(cluster.leader().await, other);
     users.extend(register(&cluster, 2).await);
+
+    assert_refused(&cluster.http, &cluster.node(3).api(), CACHED_READ).await;
+    finish_loads(&cluster, &users).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_loading_node_makes_a_majority_with_a_released_leader() {
+    let Some(released) = released_program("bd4421c0") else {
+        return;
+    };
+    let mut cluster = Cluster::on_failing_disks(3);
+    cluster.program = released;
+    cluster.start_all(&[], 0).await;
+    let mut users = register(&cluster, 0).await;
+
+    node(&mut cluster, 3).launch().program = PROGRAM.into();
+    restart_held(&mut cluster, &[3]).await;
+    let other = if cluster.leader().await == 1 { 2 } else { 1 };
+    node(&mut cluster, other).kill();
+    users.extend(register(&cluster, 1).await);
 
     assert_refused(&cluster.http, &cluster.node(3).api(), CACHED_READ).await;
     finish_loads(&cluster, &users).await;
