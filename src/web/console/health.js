@@ -49,6 +49,9 @@ const LAG_MAX = 1000;
 /** Age of answers from memory that says that this process is cut off. */
 const OLD_MS = 5000;
 
+/** Age from which a timeout says nothing about a server that reads its stream again. */
+const RECOVERY_MS = 15_000;
+
 /** Most findings of one sort that get a card each. */
 const NAMED_MAX = 5;
 
@@ -394,9 +397,10 @@ function abridged(findings) {
 }
 
 /**
- * Sessions without the servers whose failing pushes a finding of the cluster explains.
+ * Sessions without the servers whose failing pushes a finding of the cluster explains, and without
+ * those that have recovered from a stall.
  *
- * @param {Gateway[]} sessions
+ * @param {Gateway[]} sessions with their state of delivery
  * @param {ServerList | Error | null} list
  */
 function unexplained(sessions, list) {
@@ -409,7 +413,13 @@ function unexplained(sessions, list) {
     severe.some(({ group, app }) => group === server.group && app === server.app),
   );
   const names = new Set(explained.map(({ name }) => name));
-  return sessions.filter(({ id }) => !names.has(id));
+
+  // A sender keeps a failure until its own next success, but services leave it after a timeout.
+  const serving = new Set(list.servers.filter(({ state }) => state === 'serving').map(({ name }) => name));
+  const hasRecovered = (/** @type {Gateway} */ { id, failure }) =>
+    serving.has(id) && failure?.status === 'timeout' && failure.age_ms > RECOVERY_MS;
+
+  return sessions.filter((session) => !names.has(session.id) && !hasRecovered(session));
 }
 
 /**
@@ -559,7 +569,7 @@ export function judge(snapshot, pushes, store, losses, webhooks, servers) {
   const noCarrier = judged.find(({ kind }) => kind === 'no_carrier');
   const fleet = abridged(judged.filter((finding) => finding !== noCarrier));
   const gateways = snapshot.stats ? ofGateways(gatewaysOf(snapshot), noCarrier) : [];
-  const delivery = ofDelivery(withDelivery(unexplained(snapshot.stats?.gateways ?? [], servers), pushes));
+  const delivery = ofDelivery(unexplained(withDelivery(snapshot.stats?.gateways ?? [], pushes), servers));
   if (!hasMajority(snapshot.cluster)) {
     return [...directory, ...gateways, ...fleet.filter(({ kind }) => kind !== 'silent'), ...delivery];
   }

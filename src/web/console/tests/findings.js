@@ -171,6 +171,18 @@ test('failing pushes to a server on a stream lead to its carrier', () => {
   assert.doesNotMatch(finding.text, /gateway/);
 });
 
+test('old timeouts are no finding once the server reads its stream again', () => {
+  const server = /** @type {ServerList['servers'][number]} */ ({ name: 'chat', state: 'serving' });
+  const list = { ...servers(), servers: [server] };
+  const failure = { gateway: 'chat', pushes: 56, status: 'timeout', age_ms: 20_000, process: 'node 2' };
+  assert.deepEqual(firstScreen(list, FLEET, { failing: [failure] }), [FINE]);
+
+  for (const change of [{ age_ms: 10 }, { status: 'unreachable' }]) {
+    const [, title] = firstScreen(list, FLEET, { failing: [{ ...failure, ...change }] });
+    assert.equal(title, 'Pushes to server chat fail');
+  }
+});
+
 test('a thousand failing servers get one finding', () => {
   const fleet = Array.from({ length: 1000 }, (_, at) => gateway(`web-${at}`, { carrier: 'gw-1' }));
   const failing = fleet.map(({ id }) => ({ gateway: id, pushes: 1, status: 'timeout', age_ms: 1, process: 'node 2' }));
