@@ -245,9 +245,19 @@ impl Group<'_> {
         }
     }
 
+    /// A restarted carrier has forgotten the application of a deploy's ends. Their row would look
+    /// like another application that is gone.
+    fn has_notable_ends(&self) -> bool {
+        let mut counts = self.end_counts;
+        if self.name == UNNAMED && self.ends.iter().all(|end| end.stream.is_none()) {
+            counts.closed = 0;
+        }
+        counts != ServerEndCounts::default()
+    }
+
     /// Row of the group, if it has servers or recent ends.
     pub(super) fn row(&self) -> Option<ServerApplication> {
-        if self.servers.is_empty() && self.end_counts == ServerEndCounts::default() {
+        if self.servers.is_empty() && !self.has_notable_ends() {
             return None;
         }
 
