@@ -6,7 +6,13 @@ import { settings } from './guide.js';
 
 /** @import { BrowserContext } from 'playwright-core' */
 
-const QUIET = ['--disable-background-networking', '--disable-component-update', '--disable-sync'];
+const QUIET = [
+  '--disable-background-networking',
+  '--disable-component-update',
+  '--disable-sync',
+  // The browser resolves no other name, so it reaches only the processes of the test.
+  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost',
+];
 
 /**
  * Runs a scenario, and ends the script. After a failure it prints the text of all pages.
@@ -35,17 +41,18 @@ export async function inBrowser(scenario) {
 
 /**
  * Repeats `check` until it passes, and throws its last error at the deadline.
- * @param {() => Promise<void>} check
+ * @param {() => Promise<void> | void} check
  * @param {number} [dueMs] time that has to pass first
  */
 export async function eventually(check, dueMs = 0) {
   const deadline = performance.now() + dueMs + settings.patienceMs;
-  for (;;) {
+  for (let attempts = 1; ; attempts += 1) {
     try {
       return await check();
     } catch (error) {
       if (performance.now() > deadline) throw error;
-      await sleep(100);
+      // A long wait leaves the CPU to the processes that it waits for.
+      await sleep(attempts < 10 ? 100 : 500);
     }
   }
 }

@@ -9,9 +9,10 @@ import { createInterface } from 'node:readline';
 import { Network } from './network.js';
 
 /**
- * A script has `browser`, or `host` as a loopback address of its own. The chat has a `backEnd`.
+ * A script has `browser`, or `host` as a loopback address of its own. The chat has a `backEnd`, and
+ * the fleet a loopback `network` such as `127.3.4`.
  * @type {{ project: string, program: string, browser: string, host: string, leaseMs: number,
- *   patienceMs: number, isLong: boolean, backEnd?: 'express' | 'fastapi' }}
+ *   patienceMs: number, isLong: boolean, backEnd?: 'express' | 'fastapi', network: string }}
  */
 export const settings = JSON.parse(process.env.SETTINGS ?? '');
 
@@ -112,10 +113,13 @@ function checkOut(folders) {
   symlinkSync(settings.program, join(checkout, 'target/quick/switchboard'));
 }
 
-/** @param {string} commands @param {Record<string, string>} [variables] */
-export function terminal(commands, variables) {
+/**
+ * Variables for a child process, without the caller's own settings of Switchboard.
+ * @param {Record<string, string>} [variables]
+ */
+export function environment(variables) {
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SWITCHBOARD_'));
-  const env = {
+  return {
     ...Object.fromEntries(inherited),
     SWITCHBOARD_PROFILES: join(checkout, 'profiles.toml'),
     npm_config_prefer_offline: 'true',
@@ -125,6 +129,11 @@ export function terminal(commands, variables) {
     PIP_DISABLE_PIP_VERSION_CHECK: 'true',
     ...variables,
   };
+}
+
+/** @param {string} commands @param {Record<string, string>} [variables] */
+export function terminal(commands, variables) {
+  const env = environment(variables);
   return spawn('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd: checkout, env, stdio: ['ignore', 'pipe', 'inherit'] });
 }
 
