@@ -33,6 +33,9 @@ use crate::{Error, answer};
 /// Longest wait for the first frame.
 const ATTACH_WITHIN: Duration = Duration::from_secs(10);
 
+/// Time for which the first `attach` of a process goes on after its stream has closed.
+const FINISH_WITHIN: Duration = Duration::from_secs(5);
+
 /// Version of the protocol. A carrier refuses the fields of later versions in an `attach`.
 const VERSION: u8 = 2;
 
@@ -104,9 +107,17 @@ pub(super) async fn attach<'a>(
     })?;
 
     let id = head.id()?;
-    let body = head.body();
-    let result =
-        await_with_heartbeats(socket, peer, async { attach_session(peer, body?).await }).await?;
+    let body: Result<AttachBody, Error> = head.body();
+    let is_first = body.as_ref().is_ok_and(|body| body.session.is_none());
+    let mut attaching = pin!(async { attach_session(peer, body?).await });
+    let result = await_with_heartbeats(socket, peer, &mut attaching).await;
+
+    // Without its attachment, the session of a process that has just died would count as a gateway.
+    if is_first && matches!(result, Err(CloseReason::Lost)) {
+        let finishing = Deadline::after(FINISH_WITHIN).limit(attaching);
+        peer.stop.run_until_cancelled(finishing).await;
+    }
+    let result = result?;
 
     if let Err(error) = &result {
         refusals::of_attach(&peer.api, &peer.origin, error);

@@ -43,6 +43,19 @@ async fn delete(cluster: &Cluster, path: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_dies_during_its_attach_ends_as_a_server_of_its_application() {
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.gateway("gw-1").api();
+    let mut stream = Stream::try_open_as(&api, None, Some(CHAT)).await.unwrap();
+
+    let attach = json!({ "gateway": "early", "nonce": "n", "attachment": 1, "lease_ms": 6000 });
+    stream.begin("attach", attach).await;
+    drop(stream);
+
+    list_with(&cluster.http, &api, "/ended/0/group", json!("chat")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_servers_of_an_application_are_one_row_with_their_ends_and_stalls() {
     let cluster = Cluster::start(1, 1).await;
     let http = &cluster.http;

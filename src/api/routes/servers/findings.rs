@@ -215,8 +215,12 @@ fn failures(
         None => (Warn, "Clients may have missed pushes.".to_owned()),
     };
 
-    ends.retain(|end| end.body.cause == latest.body.cause);
+    // A stream that was lost before its lease ended may belong to the same crash loop as others.
     let stream_end = latest.stream.and_then(|stream| Some(stream.close?.end));
+    if (latest.body.cause, stream_end) != (ServerEndCause::CutOff, Some(StreamEnd::Lost)) {
+        ends.retain(|end| end.body.cause == latest.body.cause);
+    }
+
     let (kind, verb) = match (latest.body.cause, stream_end) {
         (ServerEndCause::Crashed, _) => ("crashes", ["crashed"; 2]),
         (_, Some(StreamEnd::Lost)) => (
