@@ -132,6 +132,8 @@ function ofFailure({ id, connections, carrier }, { pushes, status, age_ms: age, 
   const from = plain(process);
   const kind = carrier === undefined ? 'gateway' : 'server';
   const way = carrier === undefined ? 'its peer address or its deliver_url' : `its carrier ${plain(carrier)}`;
+  const isFromCarrier = carrier !== undefined && process === `gateway ${carrier}`;
+  const check = isFromCarrier ? `it reaches ${way}` : `${from} reaches ${way}`;
 
   return {
     level: isNow ? 'bad' : 'warn',
@@ -140,7 +142,7 @@ function ofFailure({ id, connections, carrier }, { pushes, status, age_ms: age, 
     text:
       `${count(pushes, 'push', 'pushes')} in a row failed. The latest, ${duration(age)} ago from ${from}, ` +
       `${CAUSES[status]?.(kind) ?? status}. The ${kind} has ${count(connections, 'connection')}.`,
-    remedy: `Look at the ${kind}, and check that ${from} reaches ${way}.`,
+    remedy: `Look at the ${kind}, and check that ${check}.`,
     path: [`${kind}s`, id],
   };
 }

@@ -57,7 +57,7 @@ pub(super) fn of(facts: &Facts) -> Vec<Group<'_>> {
     }
 
     for end in &facts.ends.ends {
-        let end = ended_server(&streams, end);
+        let end = ended_server(facts, &streams, end);
         let group = groups.named(&end.body.group, end.body.app.as_deref());
         if end.body.age_ms <= facts.ends.window_ms {
             group.count(end.body.cause, 1);
@@ -179,11 +179,40 @@ fn state(facts: &Facts, server: &Server, stream: Option<&StreamReport>) -> Serve
     }
 }
 
-fn ended_server<'f>(streams: &Streams<'f>, end: &'f ServerEnd) -> WithStream<'f, EndedServer> {
+/// Origin of a process whose carrier has forgotten it, if that process is refused now. The
+/// libraries name a process `HOST-PID-RANDOM`.
+fn refused_origin(facts: &Facts, end: &ServerEnd) -> Option<StreamOrigin> {
+    let name = match end.app {
+        Some(_) => end.name.split_once(':')?.1,
+        None => &end.name,
+    };
+    let (process, _) = name.rsplit_once('-')?;
+    let (host, pid) = process.rsplit_once('-')?;
+    let pid: u64 = pid.parse().ok()?;
+
+    let refusal = facts.refused.iter().find(|refusal| {
+        refusal.app.as_deref() == end.app.as_deref()
+            && refusal.host.as_deref() == Some(host)
+            && refusal.pids.contains(&pid)
+    })?;
+    Some(StreamOrigin {
+        application: refusal.application.clone(),
+        host: refusal.host.clone(),
+        key: refusal.key.clone(),
+        ..StreamOrigin::default()
+    })
+}
+
+fn ended_server<'f>(
+    facts: &Facts,
+    streams: &Streams<'f>,
+    end: &'f ServerEnd,
+) -> WithStream<'f, EndedServer> {
     let app = end.app.as_deref();
     let stream = streams.of(app, &end.name, end.epoch);
     let origin = streams
         .origin(app, &end.name, end.epoch)
+        .or_else(|| refused_origin(facts, end))
         .unwrap_or_default();
 
     // The request of the carrier may have reached no leader, or one of an earlier release.

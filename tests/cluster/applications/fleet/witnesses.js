@@ -100,7 +100,7 @@ export class Witnesses {
     /** @type {{ findings: { level: string, kind: string, title: string }[] }} */
     const status = (await json('status')).servers;
     assertHas(status, { count: servers, connections: online, unknown: [] });
-    assert.deepEqual(new Set(status.findings.map(({ level, kind }) => `${level} ${kind}`)), new Set(findings));
+    assert.deepEqual(status.findings.map(({ level, kind }) => `${level} ${kind}`).sort(), findings);
     assert.deepEqual(status.findings.map(({ title }) => title), verdict.titles);
   }
 
