@@ -303,13 +303,7 @@ fn settings_and_routes_are_documented() {
             }
         }
         if source.path.starts_with("src/api/") && !source.is_test(0) {
-            // The path is the second text of a declaration.
-            for route in source
-                .text
-                .split("Route::new(")
-                .skip(1)
-                .filter_map(|rest| rest.split('"').nth(3))
-            {
+            for route in declared_paths(&source.text) {
                 routes += 1;
                 if !manual.contains(route) {
                     findings.push(format!(
@@ -325,6 +319,16 @@ fn settings_and_routes_are_documented() {
         "only {routes} declarations of routes were found"
     );
     report(&findings);
+}
+
+/// Paths of the routes in a file. The second argument of a declaration is a text, or a constant.
+fn declared_paths(text: &str) -> impl Iterator<Item = &str> {
+    text.split("Route::new(").skip(1).filter_map(|arguments| {
+        let argument = arguments.split(',').nth(1)?.trim();
+        let constant = text.split_once(&format!("const {argument}: &str"));
+        let value = constant.map_or(argument, |(_, value)| value);
+        value.split('"').nth(1)
+    })
 }
 
 #[test]
