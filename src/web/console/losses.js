@@ -28,6 +28,7 @@ import { follow, repeat } from './live.js';
  * @property {Change[]} events the newest first
  * @property {Loss[]} losses those of the last hour, the newest first
  * @property {boolean} isCurrent whether all retained events were read, or no more can be read
+ * @property {number} [revision] revision of the latest line; infinite if no more can be read
  */
 
 /** Ends of a session that nobody planned. */
@@ -88,6 +89,7 @@ export function followGateways(signal, show, { only, counts = true } = {}) {
 
   /** @param {Change} change */
   function onChange(change) {
+    history.revision = Math.max(history.revision ?? 0, change.revision);
     if (change.type === 'progress') {
       history.isCurrent = true;
     } else if (only === undefined && isEndOfServer(change)) {
@@ -103,6 +105,7 @@ export function followGateways(signal, show, { only, counts = true } = {}) {
   function onState(problem) {
     if (problem !== null) {
       history.isCurrent = true;
+      history.revision = Infinity;
       show(history);
     }
   }

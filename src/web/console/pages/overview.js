@@ -58,6 +58,8 @@ export function page({ signal }) {
   let last = null;
   /** @type {health.Snapshot | null} */
   let seen = null;
+  /** @type {number | undefined} */
+  let firstRevision;
 
   async function refresh() {
     try {
@@ -65,6 +67,7 @@ export function page({ signal }) {
       nodes.show(health.membersOf(cluster));
       const { body, ageMs } = reachesAll() ? await statsOf(signal) : { body: null, ageMs: null };
       if (body) {
+        firstRevision ??= body.revision;
         fill(totals, tiles(body));
       }
 
@@ -92,8 +95,11 @@ export function page({ signal }) {
       const found = health.judge(seen, pushes, store, history.isCurrent ? history.losses : [], webhooks, servers);
       const { level, text } = health.verdict(found, reachesAll() ? 'Everybody can be reached' : 'The directory works');
 
+      // A busy node sends progress lines before the end of the retained events.
+      const hasHistory = history.isCurrent && (history.revision ?? 0) >= (firstRevision ?? 0);
+
       // Bad news need no confirmation by the other sources.
-      const hasAll = pushes !== null && servers !== null && history.isCurrent;
+      const hasAll = pushes !== null && servers !== null && hasHistory;
       const isSure = level === 'bad' || (store !== null && (!reachesAll() || hasAll));
       // Headline and cards wait until the next snapshots show why a report is missing.
       const isOpen = health.unreported(last, pushes, servers).length > seen.unreported.length;
