@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::custom::{self, LONG_LEASE};
 use super::{Browser, DESKTOP, PHONE, encoded};
-use crate::harness::Cluster;
+use crate::harness::{Cluster, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_are_found_by_their_start_and_odd_names_have_pages() {
@@ -73,11 +73,13 @@ async fn the_topics_of_a_user_come_from_all_gateways_and_stay_within_the_key() {
         (&cluster.http, json!([room, staff])),
         (&limited, json!([room])),
     ] {
-        let found = http.get(&api, "/v1/users/chat-1/topics").await.body;
-        assert_eq!(
-            (&found["topics"], &found["unknown"]),
-            (&topics, &json!(["chat"]))
-        );
+        // A gateway is unknown, too, while the node still opens its link to it.
+        let found = eventually("both gateways answer", async || {
+            let found = http.get(&api, "/v1/users/chat-1/topics").await.body;
+            (found["unknown"] == json!(["chat"])).then_some(found)
+        })
+        .await;
+        assert_eq!(found["topics"], topics);
     }
 }
 
