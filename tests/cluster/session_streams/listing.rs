@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::process::Stream;
-use crate::harness::{Cluster, Http, eventually};
+use crate::harness::{Cluster, Http, LEASE, eventually, scaled};
 
 const CHAT: &str = "application=chat&host=web-3&pid=4711&library=own&version=1.0";
 
@@ -48,7 +48,8 @@ async fn a_process_that_dies_during_its_attach_ends_as_a_server_of_its_applicati
     let api = cluster.gateway("gw-1").api();
     let mut stream = Stream::try_open_as(&api, None, Some(CHAT)).await.unwrap();
 
-    let attach = json!({ "gateway": "early", "nonce": "n", "attachment": 1, "lease_ms": 6000 });
+    let lease_ms = scaled(LEASE).as_millis() as u64;
+    let attach = json!({ "gateway": "early", "nonce": "n", "attachment": 1, "lease_ms": lease_ms });
     stream.begin("attach", attach).await;
     drop(stream);
 
