@@ -68,6 +68,7 @@ mod replicas;
 mod requests;
 mod restore;
 mod resume;
+mod rooms;
 mod sdk;
 mod security;
 mod service_libraries;
