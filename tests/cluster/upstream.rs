@@ -80,14 +80,25 @@ async fn a_service_of_ones_own_lets_clients_in_and_hears_what_they_do() {
         "--upstream-secret-file",
         &secret,
     ];
-    let events = ["--upstream-events", "send,connect,disconnect"];
+    let selections = [
+        "--upstream-events=send,connect,disconnect",
+        "--connect-headers=X-Api-Key, Authorization,x-absent,",
+        "--connect-query=tenant,empty",
+    ];
     cluster
-        .start_gateway_with("gw-1", &[&flags[..], &events].concat())
+        .start_gateway_with("gw-1", &[&flags[..], &selections].concat())
         .await;
     cluster.wait_ready().await;
     let gateway = cluster.gateway("gw-1");
 
-    let mut alice = Socket::try_open_with(gateway, "/ws?user=eve", &[("cookie", "name=alice")])
+    let path = "/ws?user=eve&tenant=first&tenant=%22K%C3%B6ln%22+7&empty=&other=1";
+    let headers = [
+        ("cookie", "name=alice"),
+        ("x-api-key", "k-7"),
+        ("authorization", "Basic YTpi"),
+        ("x-other", "1"),
+    ];
+    let mut alice = Socket::try_open_with(gateway, path, &headers)
         .await
         .unwrap();
     assert_eq!(alice.welcome().await["user"], "alice");
@@ -113,10 +124,16 @@ async fn a_service_of_ones_own_lets_clients_in_and_hears_what_they_do() {
         assert_eq!(headers["webhook-signature"], signed["webhook-signature"]);
         let body: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(body["type"], kind, "{body}");
-        assert!(
-            kind == "authorize" || body["connection"] == id.as_str(),
-            "{body}"
-        );
+        if kind == "authorize" {
+            let named = json!({ "authorization": "Basic YTpi", "x-api-key": "k-7" });
+            assert_eq!(body["headers"], named);
+            assert_eq!(
+                body["query"],
+                json!({ "tenant": "\"Köln\" 7", "empty": "" })
+            );
+        } else {
+            assert_eq!(body["connection"], id.as_str(), "{body}");
+        }
     }
 
     let (status, body, _) = refused(gateway, &[]).await;

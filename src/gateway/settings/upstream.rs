@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use axum::http::HeaderName;
 use switchboard_api::signature::Signer;
 
 /// Settings of the services that a gateway calls.
@@ -18,6 +19,10 @@ pub struct UpstreamSettings {
     /// URL of the authorization service, `--connect-url`. Without one the gateway checks tokens, if
     /// these are configured.
     pub connect_url: Option<String>,
+    /// Further headers of a client that the authorization service receives, `--connect-headers`.
+    pub connect_headers: Vec<HeaderName>,
+    /// Query parameters that this service receives, `--connect-query`.
+    pub connect_query: Vec<String>,
     /// Signs the requests, `--upstream-secret-file`. Without it they are not signed.
     pub signer: Option<Signer>,
     /// Longest time from the receipt of a message to the response of the service,
@@ -86,6 +91,8 @@ impl Default for UpstreamSettings {
         Self {
             url: None,
             connect_url: None,
+            connect_headers: Vec::new(),
+            connect_query: Vec::new(),
             events: vec![UpstreamEvent::Send],
             signer: None,
             timeout: Duration::from_secs(5),

@@ -6,12 +6,12 @@
 //! but told to return later. The gateway limits concurrent and waiting requests, so a flood of
 //! clients does not flood the service.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
 use serde_json::{Map, Value};
 use switchboard_deadline::Deadline;
 use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop, log_traced};
@@ -22,9 +22,9 @@ use switchboard_wire::http::{AdmissionBody, InApp};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::attributes::{RequestAttributes, Selection};
 use super::service::{PostContext, Service, json};
 use super::verdict;
-use crate::connection::handle::Handle;
 use crate::metrics::GatewayMetrics;
 use crate::settings::UpstreamSettings;
 use crate::tokens::{Grant, TokenError};
@@ -43,14 +43,13 @@ pub(crate) struct AuthService {
     invalid_responses: LogThrottle,
 }
 
-/// Attributes of an upgrade request: address and headers of the client.
-#[derive(Debug, Default)]
-pub(crate) struct RequestAttributes {
-    remote: Option<Arc<str>>,
-    origin: Option<String>,
-    user_agent: Option<String>,
-    cookie: Option<String>,
-    trace: Option<Arc<Trace>>,
+/// Request to the service. The released struct has no place for the selection.
+#[derive(Serialize)]
+struct AuthorizeRequest<'a> {
+    #[serde(flatten)]
+    body: AdmissionBody<'a>,
+    #[serde(flatten)]
+    selection: &'a Selection,
 }
 
 /// Identity and credentials that a client claims.
@@ -136,50 +135,6 @@ impl AdmissionError {
             kind: AdmissionErrorKind::Temporary,
             reason,
             message: message.to_owned(),
-        }
-    }
-}
-
-impl From<Option<Arc<str>>> for RequestAttributes {
-    /// Attributes of a client without headers.
-    fn from(remote: Option<Arc<str>>) -> Self {
-        Self {
-            remote,
-            ..Self::default()
-        }
-    }
-}
-
-impl RequestAttributes {
-    /// Selects the headers that the service receives.
-    pub(crate) fn of(
-        headers: &HeaderMap,
-        remote: Option<Arc<str>>,
-        trace: Option<Arc<Trace>>,
-    ) -> Self {
-        let text = |name, between: &str| {
-            let values: Vec<&str> = headers
-                .get_all(name)
-                .iter()
-                .filter_map(|value| value.to_str().ok())
-                .collect();
-            (!values.is_empty()).then(|| values.join(between))
-        };
-
-        Self {
-            remote,
-            origin: text(header::ORIGIN, ", "),
-            user_agent: text(header::USER_AGENT, " "),
-            cookie: text(header::COOKIE, "; "),
-            trace,
-        }
-    }
-
-    /// Attributes of a connected client, whose headers are no longer known.
-    pub(crate) fn of_connected(handle: &Handle) -> Self {
-        Self {
-            trace: handle.trace.clone(),
-            ..handle.client.remote.clone().into()
         }
     }
 }
@@ -278,7 +233,11 @@ impl AuthService {
             user_agent: attributes.user_agent.as_deref(),
             cookie: attributes.cookie.as_deref(),
         };
-        let body = json(&InApp::new(claimed.app, body));
+        let request = AuthorizeRequest {
+            body,
+            selection: &attributes.selection,
+        };
+        let body = json(&InApp::new(claimed.app, request));
 
         let no_answer = || {
             AdmissionError::temporary(
@@ -384,6 +343,8 @@ pub(crate) fn granted(mut claims: Map<String, Value>) -> Decision<Grant> {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderMap;
+
     use super::*;
 
     fn decided(status: u16, body: &str) -> Result<Grant, AdmissionError> {

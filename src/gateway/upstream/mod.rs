@@ -5,7 +5,7 @@
 //! - `ordered_queue`: waiting posts, in order for each connection
 //! - `sends` and `verdict`: messages of clients, and the responses to them
 //! - `notices`: posts about clients that connect and disconnect
-//! - `auth_service`: the authorization service, which replaces tokens
+//! - `auth_service` and `attributes`: the authorization service, which replaces tokens
 //!
 //! Client sockets only add posts to the queue and never wait. A few tasks, the *workers* of the
 //! queue, send them, and each response enters the outbox of its client like any other message. So a
@@ -15,6 +15,7 @@
 //! served. The gateway checks this before each step of a request. If the connection loses its
 //! ownership, its waiting messages are never posted.
 
+mod attributes;
 mod auth_service;
 mod notices;
 mod ordered_queue;
@@ -39,9 +40,10 @@ use crate::connection::outbox::ConnectionGrant;
 use crate::metrics::GatewayMetrics;
 use crate::replica::Replica;
 use crate::settings::{Settings, UpstreamEvent, UpstreamSettings};
+pub(super) use attributes::RequestAttributes;
 pub(super) use auth_service::{
     AdmissionError, AdmissionErrorKind, AuthService, ClientClaims, Decision, InvalidResponse,
-    RequestAttributes, granted,
+    granted,
 };
 use notices::Notice;
 pub(super) use notices::{announced, disconnected};

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use axum::http::HeaderName;
 use clap::Args;
 use switchboard_api::signature::Signer;
 use switchboard_gateway::tokens::Secret;
@@ -26,6 +27,24 @@ pub struct UpstreamArgs {
     /// URL of the service that decides who may connect, instead of tokens
     #[arg(long, value_name = "URL", env = "SWITCHBOARD_CONNECT_URL")]
     pub connect_url: Option<String>,
+
+    /// Further headers of a client that the service at --connect-url receives
+    #[arg(
+        long,
+        value_name = "NAME,…",
+        env = "SWITCHBOARD_CONNECT_HEADERS",
+        value_delimiter = ','
+    )]
+    pub connect_headers: Vec<String>,
+
+    /// Query parameters of a client that the service at --connect-url receives
+    #[arg(
+        long,
+        value_name = "NAME,…",
+        env = "SWITCHBOARD_CONNECT_QUERY",
+        value_delimiter = ','
+    )]
+    pub connect_query: Vec<String>,
 
     /// File with the secret that signs requests to both services, so that they can recognise
     /// gateways
@@ -86,6 +105,16 @@ impl UpstreamArgs {
             )));
         }
 
+        let headers = names(&self.connect_headers).map(header_name);
+        let connect_headers = headers.collect::<Result<Vec<_>, _>>()?;
+        let connect_query: Vec<_> = names(&self.connect_query).map(str::to_owned).collect();
+        let has_selection = !connect_headers.is_empty() || !connect_query.is_empty();
+        if has_selection && self.connect_url.is_none() {
+            return refuse(
+                "--connect-headers and --connect-query name what is posted to --connect-url: give that, too",
+            );
+        }
+
         let signer = self
             .upstream_secret_file
             .as_deref()
@@ -94,12 +123,29 @@ impl UpstreamArgs {
         Ok(UpstreamSettings {
             url: self.upstream_url.clone(),
             connect_url: self.connect_url.clone(),
+            connect_headers,
+            connect_query,
             events: self.upstream_events.clone(),
             signer,
             timeout: self.upstream_timeout,
             ..UpstreamSettings::default()
         })
     }
+}
+
+/// Names in a list, without the spaces around them and without empty ones.
+fn names(list: &[String]) -> impl Iterator<Item = &str> {
+    let trimmed = list.iter().map(|name| name.trim());
+    trimmed.filter(|name| !name.is_empty())
+}
+
+fn header_name(name: &str) -> Result<HeaderName, ConfigError> {
+    let parsed = name.parse().ok().filter(|_| !name.contains('*'));
+    parsed.ok_or_else(|| {
+        ConfigError(format!(
+            "--connect-headers: {name:?} is no name of a header; list whole names, such as x-api-key,authorization"
+        ))
+    })
 }
 
 fn signer(path: &Path) -> Result<Signer, ConfigError> {
@@ -199,6 +245,9 @@ mod tests {
                 &["--upstream-events", "all"],
                 "a list of send, connect and disconnect",
             ),
+            (&["--connect-headers", "X-Key: 1"], "no name of a header"),
+            (&["--connect-headers", "x-*"], "list whole names"),
+            (&["--connect-query", "tenant"], "posted to --connect-url"),
             (&["--upstream-timeout", "2m"], "10ms to 60s, not 120s"),
         ] {
             let refused = settings(flags).err().unwrap();

@@ -66,7 +66,8 @@ fn admit(
     let permit = driver.admission.take_permit(headers, address)?;
 
     let trace = driver.trace_of(headers);
-    let attributes = RequestAttributes::of(headers, remote.clone(), trace.clone());
+    let upstream = &driver.peers.settings.upstream;
+    let attributes = RequestAttributes::of(request, upstream, remote.clone(), trace.clone());
     let deadline = Deadline::after(driver.limits().connect_timeout);
     let arrival = Arrival {
         permit,

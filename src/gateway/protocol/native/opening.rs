@@ -82,7 +82,8 @@ pub(super) fn admit(
     let trace = driver.trace_of(headers);
     let attributes = || {
         Box::new(RequestAttributes::of(
-            headers,
+            request,
+            &driver.peers.settings.upstream,
             remote.clone(),
             trace.clone(),
         ))
