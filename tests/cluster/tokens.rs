@@ -384,3 +384,57 @@ async fn an_expiry_in_milliseconds_is_accepted_with_a_warning() {
         );
     }
 }
+
+/// Token from the command in the manual, for another number of guests.
+async fn guest_token(cluster: &Cluster, file: &str, max: usize) -> String {
+    let page = include_str!("../../docs/guides/authentication.md");
+    let (_, recipe) = page.split_once("mint --secret-file secret").unwrap();
+    let (flags, _) = recipe.split_once("```").unwrap();
+    let flags = flags.replace(['\\', '\''], "");
+    let flags = flags.replace("10000", &max.to_string());
+    mint(cluster, file, &Vec::from_iter(flags.split_whitespace())).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn guests_read_public_topics_and_can_neither_pose_nor_publish_nor_crowd_users_out() {
+    const GUESTS: usize = 257;
+    let (cluster, file) = with_tokens(&["--ping=2m"]).await;
+    let gateway = cluster.gateway("gw-1");
+    let token = guest_token(&cluster, &file, GUESTS).await;
+    let path = format!("/ws?token={token}&topics=news");
+
+    let mut guests = Vec::new();
+    for _ in 0..GUESTS {
+        guests.push(Socket::open(gateway, &path).await);
+    }
+    for guest in &mut guests {
+        assert_eq!(guest.welcome().await["user"], "guest");
+    }
+
+    // No guest reads now, so a search for dead connections would close all of them.
+    let mut further = Socket::open(gateway, &path).await;
+    further.expect_close(4105).await;
+
+    let posing = refused(&cluster, &format!("{path}&user=alice"), &[]).await;
+    assert_eq!(posing.status(), 401);
+    for frame in [
+        json!({ "type": "subscribe", "id": 1, "topics": ["staff"] }),
+        json!({ "type": "publish", "id": 2, "topic": "news", "event": "e", "data": 1 }),
+        json!({ "type": "follow", "id": 3, "users": ["alice"] }),
+    ] {
+        guests[0].send(frame).await;
+        let error = guests[0].frame("error").await;
+        assert_eq!(error["code"], "forbidden", "{error}");
+    }
+
+    let token = mint(&cluster, &file, &["--user", "alice", "--topic", "news"]).await;
+    let mut alice = Socket::open(gateway, &format!("/ws?token={token}")).await;
+    alice.welcome().await;
+
+    let push = json!({ "data": "extra" });
+    let api = gateway.api();
+    cluster.http.post(&api, "/v1/topics/news/push", push).await;
+    for reader in guests.iter_mut().chain([&mut alice]) {
+        assert_eq!(reader.expect_push().await, "extra");
+    }
+}

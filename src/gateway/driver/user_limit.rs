@@ -30,6 +30,10 @@ const FORGET_WITHIN: Duration = Duration::from_secs(1);
 /// Time from the ping time-out until a dead connection is unregistered.
 const UNREGISTER_TIME: Duration = Duration::from_secs(1);
 
+/// Largest limit of a user at which a refusal pings the user's clients. A larger one belongs to a
+/// shared name, such as that of guests, where each refused client would cost a ping to all.
+const PROBED_LIMIT_MAX: u32 = 256;
+
 /// Result of the search for dead connections.
 enum ProbeOutcome {
     /// The directory has removed a connection that was in the way.
@@ -64,8 +68,13 @@ pub(super) async fn enter_again(
     refused: &Arc<Handle>,
     refusal: RegistrationRefusal,
 ) -> Result<Arc<Handle>, DisconnectCause> {
+    let policy = refused.policy(driver.peers.settings.policy);
+    let is_large_limit_of_user = |limit| {
+        limit > PROBED_LIMIT_MAX && matches!(policy, Policy::Multi { max, .. } if max == limit)
+    };
     let search = async {
         match refusal.obstacle {
+            Obstacle::Limit(max) if is_large_limit_of_user(max) => ProbeOutcome::Taken,
             Obstacle::Limit(_) => make_room(driver, &refused.client.user).await,
             Obstacle::Owner(owner) => probe_owner(driver, owner).await,
         }
