@@ -247,8 +247,19 @@ export interface LastEnd {
 
 /** `GET /v1/users/{user}/topics` */
 export interface UserTopics {
-  topics: { topic: string; connections: number }[];
+  topics: { topic: string; connections: number; member?: true }[];
   unknown: string[];
+  /** Only in an app with member rules. */
+  complete?: boolean;
+}
+
+/** `GET /v1/topics/{topic}/users` */
+export interface TopicUsers {
+  users: string[];
+  next_cursor: string | null;
+  complete: boolean;
+  unknown: string[];
+  revision: number;
 }
 
 export interface ConnectionPage {

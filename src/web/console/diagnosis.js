@@ -11,7 +11,7 @@
  *
  * @typedef {object} Diagnosis
  * @property {UserHistory | null} history `null` if it can't be read
- * @property {UserTopics | null} topics `null` for an offline user, or if they can't be read
+ * @property {UserTopics | null} topics `null` if they can't be read
  * @property {GatewayOnPath[]} gateways those through which pushes reach the user
  * @property {Server[]} servers those with a connection of the user
  * @property {EndedServer | null} endedServer server of the last connection, if its session is over
@@ -49,8 +49,8 @@ export async function diagnose(user, signal) {
   };
 
   const history = await historyOf(user, read);
-  const { gaps, ...facts } = user.online ? await ofOnline(user, read) : await ofOffline(history, read);
-  const none = { topics: null, gateways: [], servers: [], endedServer: null };
+  const { gaps, ...facts } = user.online ? await ofOnline(user, read) : await ofOffline(user, history, read);
+  const none = { gateways: [], servers: [], endedServer: null };
   return { history, ...none, ...facts, unknown: [...unknown.toSorted(), ...gaps] };
 }
 
@@ -106,10 +106,14 @@ async function ofOnline({ user, connections }, read) {
 }
 
 /**
+ * @param {User} user
  * @param {UserHistory | null} history
  * @param {Read} read
  */
-async function ofOffline(history, read) {
+async function ofOffline({ user }, history, read) {
+  /** @type {UserTopics | null} */
+  const topics = await read('topics', path`v1/users/${user}/topics`);
+
   const epoch = history?.last_end?.epoch;
   /** @type {ServerList | null} */
   const list = await read('servers', epoch === undefined ? 'v1/servers' : `v1/servers?epoch=${epoch}`);
@@ -123,7 +127,7 @@ async function ofOffline(history, read) {
   if (list?.applications.length && list.unknown.length > 0) {
     gaps.push(`servers: no report from ${listed(list.unknown)}`);
   }
-  return { endedServer, findings, gaps };
+  return { topics, endedServer, findings, gaps };
 }
 
 /**

@@ -43,7 +43,18 @@ async fn users_are_found_by_their_start_and_odd_names_have_pages() {
     browser.sees(&["online with 1 connection", "room:7"]).await;
     browser.run(json!(["click", "link", "."])).await;
     browser.sees(&["1 subscriber at 1 gateway"]).await;
+
+    let rule = ["member-rules", "set", "rooms", "--topics", "room:*"];
+    assert_eq!(cluster.verb(&rule).await.code, 0);
+    let markup = format!("{}&topics=room:7", encoded("<b>eve</b>"));
+    clients.push(cluster.connect("gw-1", &markup).await);
+    browser.go("#/topics/room:7").await;
+    browser.sees(&["Users in this topic at revision"]).await;
+    let members = browser.run(json!(["texts", "[data-title=Member]"])).await;
+    assert_eq!(members, json!(["..", "<b>eve</b>"]));
+
     browser.go("#/users/..").await;
+    browser.sees(&["room:7 (member)"]).await;
     browser.press("Ban …").await;
     browser.press("Ban ..").await;
     dots.expect_close(4003).await;

@@ -27,6 +27,7 @@ const KINDS = {
   connections: 'connection.opened,connection.closed',
   'gateways and servers': 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
   topics: 'topic.joined,topic.left',
+  'members of topics': 'member.joined,member.left,topic.occupied,topic.vacated',
 };
 
 /**
@@ -44,8 +45,11 @@ export function changeColumns(without = []) {
       title: 'User',
       kind: 'wide',
       narrow: 'bare',
-      cell: ({ user, topic }) =>
-        user === undefined ? topic !== undefined && ['topic ', name(topic)] : link(['users', user], name(user)),
+      cell: ({ user, topic }) => [
+        user !== undefined && link(['users', user], name(user)),
+        topic !== undefined && (user === undefined ? 'topic ' : ' in '),
+        topic !== undefined && name(topic),
+      ],
     },
     { title: 'Gateway or server', narrow: 'bare', cell: ({ gateway }) => gateway !== undefined && sessionLink(gateway) },
     { title: 'Connection', kind: 'line', narrow: 'hidden', cell: ({ connection }) => connection },

@@ -1,8 +1,8 @@
-/** Topics with their subscribers and stored messages. */
+/** Topics with their subscribers, members and stored messages. */
 import { can, reach, reachesAll } from '../access.js';
-import { cached, path } from '../api.js';
+import { ApiError, cached, get, path } from '../api.js';
 import { address, failure, field, fill, h, link, name } from '../dom.js';
-import { count, number } from '../format.js';
+import { count, listed, number } from '../format.js';
 import { messageSection } from '../messages.js';
 import { pages, table } from '../table.js';
 
@@ -95,7 +95,7 @@ function one(topic, signal) {
     },
     { title: 'Connection', cell: (/** @type {Member} */ row) => row.connection },
   ];
-  const members = pages(
+  const subscribers = pages(
     { caption: 'Subscribers', key: (row) => row.connection, empty: 'Nobody subscribes to it.', columns },
     async (cursor) => {
       const query = new URLSearchParams({ limit: '50', ...(cursor && { cursor }) });
@@ -124,5 +124,40 @@ function one(topic, signal) {
 
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { topic }) }, 'Push a test message');
   const messages = messageSection('topics', topic, signal);
-  return { title: topic, content: [facts, h('div', { class: 'buttons' }, push), members.element, messages] };
+  const buttons = h('div', { class: 'buttons' }, push);
+  return { title: topic, content: [facts, buttons, subscribers.element, memberSection(topic, signal), messages] };
+}
+
+/**
+ * Section with the members of a topic. It stays hidden if no member rule covers the topic.
+ *
+ * @param {string} topic
+ * @param {AbortSignal} signal
+ */
+function memberSection(topic, signal) {
+  const note = h('p', { class: 'facts' });
+  const section = h('section', { hidden: true }, h('h2', {}, 'Members'), note);
+
+  /** @param {string} cursor */
+  async function read(cursor) {
+    const query = new URLSearchParams({ limit: '50', ...(cursor && { cursor }) });
+    try {
+      /** @type {import('../bodies.js').TopicUsers} */
+      const list = await get(`${path`v1/topics/${topic}/users`}?${query}`, signal);
+      section.hidden = false;
+      note.textContent = list.complete
+        ? `Users in this topic at revision ${list.revision}, also those in their grace.`
+        : `This list is incomplete: it may lack members at ${listed(list.unknown)}.`;
+      return { rows: list.users, next: list.next_cursor };
+    } catch (error) {
+      section.hidden = error instanceof ApiError && error.code === 'conflict';
+      throw error;
+    }
+  }
+
+  /** @type {import('../table.js').Column<string>[]} */
+  const columns = [{ title: 'Member', kind: 'wide', cell: (user) => link(['users', user], name(user)) }];
+  const users = pages({ caption: 'Members', key: (user) => user, empty: 'No member is listed.', columns }, read);
+  section.append(users.element);
+  return section;
 }

@@ -100,7 +100,8 @@ export function page({ names: [user = ''], signal }) {
     history.show(past ? historyRows(past) : [], past ? undefined : NOT_KNOWN);
 
     served.hidden = !body.online;
-    topics.element.hidden = !body.online;
+    // An offline user stays a member for the grace.
+    topics.element.hidden = !body.online && !subscribed?.topics.length;
     similar.hidden = body.online || !reachesAll();
     if (!similar.hidden && !similar.hasChildNodes()) {
       const { element } = connectionList({ search: user }, 'There is none.', signal);
@@ -147,7 +148,11 @@ function topicSection() {
     key: (/** @type {UserTopics['topics'][number]} */ row) => row.topic,
     empty: 'No subscription.',
     columns: [
-      { title: 'Topic', kind: 'wide', cell: ({ topic }) => link(['topics', topic], name(topic)) },
+      {
+        title: 'Topic',
+        kind: 'wide',
+        cell: ({ topic, member }) => [link(['topics', topic], name(topic)), member && ' (member)'],
+      },
       { title: 'Connections', kind: 'number', cell: ({ connections }) => number(connections) },
     ],
   });

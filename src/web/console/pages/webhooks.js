@@ -19,6 +19,7 @@ const KINDS = {
   'connections and their metadata': 'connection.opened,connection.closed,meta.changed',
   'gateways and servers': 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
   topics: 'topic.joined,topic.left',
+  'members of topics': 'member.joined,member.left,topic.occupied,topic.vacated',
 };
 
 /** @type {import('../app.js').PageFunction} */
