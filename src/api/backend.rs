@@ -9,8 +9,9 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::{BoxFuture, ready};
+use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{
-    ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope,
+    ApiKey, Apps, Directory, Epoch, KeyHash, MemberRules, Members, Revision, Session, Topic, scope,
 };
 use switchboard_push::carrier::Carrier;
 use switchboard_push::storage::store::MessageStore;
@@ -76,6 +77,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Subscription to the changes of [`Self::keys`] and [`Self::apps`]. It reports a change before
     /// [`Self::view`] shows anything later.
     fn access_changes(&self) -> watch::Receiver<()>;
+
+    /// Member rules of all apps, at least as new as [`Self::view`].
+    fn member_rules(&self) -> Arc<MemberRules> {
+        Arc::default()
+    }
 
     /// Clients for the APIs of directory nodes, if this process has any.
     fn nodes(&self) -> Option<&crate::nodes::NodeClients> {
@@ -275,13 +281,15 @@ pub struct FeedRequest {
     /// Mark after which the feed starts, as `(revision, n)`. Without `n`, the feed starts after the
     /// whole revision; with `None`, with the next change.
     pub from: Option<(Revision, Option<u32>)>,
-    /// Types of changes; empty for all.
+    /// Types of changes; empty for all except those about members.
     pub types: Vec<String>,
     /// Only changes of this user.
     pub user: Option<String>,
     /// Only changes of users with this prefix. The scope of an app alone selects all changes of the
     /// app.
     pub prefix: Option<String>,
+    /// Only changes with a topic whose bare name fits this pattern.
+    pub topic: Option<Pattern>,
     /// Grace period for `user.offline`, which is omitted if the user returns sooner. Zero for none.
     pub offline_after: Duration,
     /// Second part of a mark from a feed with a grace period: the mark after which offline users
@@ -290,6 +298,21 @@ pub struct FeedRequest {
 }
 
 impl FeedRequest {
+    /// Types of the changes about members, which a feed has only if it names them.
+    const MEMBER_TYPES: [&'static str; 4] = [
+        "member.joined",
+        "member.left",
+        "topic.occupied",
+        "topic.vacated",
+    ];
+
+    /// Whether the feed has changes about members.
+    pub fn wants_members(&self) -> bool {
+        self.types
+            .iter()
+            .any(|name| Self::MEMBER_TYPES.contains(&name.as_str()))
+    }
+
     /// App of the feed: the scope of its filters; `None` for the default app.
     pub fn app(&self) -> Option<&str> {
         scope::app_of(self.user.as_ref().or(self.prefix.as_ref())?)

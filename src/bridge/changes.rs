@@ -333,7 +333,8 @@ fn read(json: Bytes, changes: &mut Vec<Change>) -> Result<String, CopyError> {
     };
 
     let mark = mark.unwrap_or_else(|| format!("{revision}.{n}"));
-    let subject = user.or(topic).or(gateway);
+    // Only member events have both a topic and a user. They stay in order within their topic.
+    let subject = topic.or(user).or(gateway);
     changes.push(Change {
         json,
         id: ChangeId { revision, n },
@@ -372,6 +373,18 @@ mod tests {
         let fields = changes[1].fields();
         assert_eq!(fields[0], (String::from("mark"), String::from("11~")));
         assert_eq!(fields[2], (String::from("revision"), String::from("8")));
+    }
+
+    #[test]
+    fn the_subject_of_a_member_event_is_its_topic() {
+        for line in [
+            r#"{"revision":9,"n":0,"type":"topic.occupied","topic":"room:7"}"#,
+            r#"{"revision":9,"n":1,"type":"member.joined","user":"ann","topic":"room:7"}"#,
+        ] {
+            let mut changes = Vec::new();
+            read(Bytes::from_static(line.as_bytes()), &mut changes).unwrap();
+            assert_eq!(changes[0].subject.as_deref(), Some("room:7"));
+        }
     }
 
     #[test]

@@ -62,6 +62,12 @@ impl Pattern {
         self.0.ends_with(WILDCARD) && self.fits(prefix)
     }
 
+    /// Whether the pattern matches every text that `other` matches.
+    pub fn includes(&self, other: &Self) -> bool {
+        // No literal equals a wildcard, so only a star here can match a star of the other pattern.
+        self.fits(&other.0)
+    }
+
     /// Sort key that puts specific patterns first: more literal characters, then fewer wildcards.
     pub(super) fn generality(&self) -> (Reverse<usize>, usize) {
         let wildcards = self.0.matches(WILDCARD).count();
@@ -195,6 +201,22 @@ mod tests {
                 is_covered,
                 "{pattern} {prefix}"
             );
+        }
+    }
+
+    #[test]
+    fn a_pattern_includes_only_narrower_ones() {
+        for (wide, narrow) in [
+            ("room:*", "room:7"),
+            ("room:*", "room:7*"),
+            ("room:*", r"room:\*"),
+            ("*:log", "a*b:log"),
+            ("*a*", "a*"),
+        ] {
+            let wide = Pattern::new(wide);
+            let narrow = Pattern::new(narrow);
+            assert!(wide.includes(&wide) && wide.includes(&narrow), "{narrow}");
+            assert!(!narrow.includes(&wide), "{narrow}");
         }
     }
 

@@ -1,7 +1,10 @@
 //! Feeds and histories of changes, served by a directory node: the replica of a gateway has no
 //! past.
 
+mod topic_filter;
+
 use std::fmt::Display;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +23,8 @@ use switchboard_runtime::random;
 use switchboard_wire::http::HistoryBody;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
+
+use topic_filter::TopicFilter;
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,7 +58,13 @@ pub(super) async fn open(
         .map(|files| files.take().ok_or_else(no_file))
         .transpose()?;
 
-    let feed = first_answer(directory, http, |api| open_at(api, request)).await?;
+    let mut feed = first_answer(directory, http, |api| open_at(api, request)).await?;
+    if let Some(pattern) = &request.topic {
+        let from = request.from.map_or(0, |(revision, _)| revision);
+        let mut filter = TopicFilter::new(pattern.clone(), from);
+        feed = Box::pin(feed.filter_map(move |item| ready(filter.pass(item))));
+    }
+
     // The closure owns the permit of the file, which so lasts as long as the feed.
     Ok(Box::pin(feed.inspect(move |_| {
         let _held = &file;
@@ -211,6 +222,9 @@ async fn open_at(
                 _ => FeedError::Compacted { oldest },
             })
         }
+        StatusCode::BAD_REQUEST if request.wants_members() => Err(unavailable(
+            "its release has no events about members; upgrade the directory nodes",
+        )),
         status => Err(unavailable(format!("it answered {status}"))),
     }
 }
@@ -282,10 +296,12 @@ fn query(request: &FeedRequest) -> String {
     }
 
     let user = request.user.as_deref().map(scope::bare);
+    let topic = request.topic.as_ref().map(ToString::to_string);
     for (name, value) in [
         ("app", request.app()),
         ("user", user),
         ("prefix", request.bare_prefix()),
+        ("topic", topic.as_deref()),
     ] {
         if let Some(value) = value {
             pairs.push(format!("{name}={}", encode(value)));

@@ -73,6 +73,7 @@ impl LoneNode {
             entry.at_ms,
             applied.events.clone(),
             RetainedSessionEnd::all(applied.ends.clone(), &[]),
+            self.directory.take_member_events(),
         );
         applied
     }
@@ -84,9 +85,10 @@ impl LoneNode {
     }
 
     /// Publishes the result of an entry that the caller has applied.
-    pub fn publish(&self, revision: Revision, applied: Applied) {
+    pub fn publish(&mut self, revision: Revision, applied: Applied) {
         let ends = RetainedSessionEnd::all(applied.ends, &[]);
-        self.hub.publish(revision, 1, applied.events, ends);
+        let members = self.directory.take_member_events();
+        self.hub.publish(revision, 1, applied.events, ends, members);
     }
 
     /// Moves the node past an entry without a command.
@@ -168,9 +170,16 @@ impl LoneNode {
                     .after(cursor, limit)
                     .map_err(|compacted| compacted.floor)?;
                 changes.retain(|change| change.revision <= until);
+                let progress = match changes.last() {
+                    Some(last) if last.concerns_replicas() => None,
+                    Some(last) => Some(last.revision),
+                    None => Some(until),
+                };
+
+                changes.retain(|change| change.concerns_replicas());
                 (
                     changes.iter().map(|change| change.frame()).collect(),
-                    changes.is_empty().then_some(until),
+                    progress,
                 )
             }
         };

@@ -149,6 +149,24 @@ impl Caller {
         self.check_topic(topic)
     }
 
+    /// Checks that the key reaches every topic that fits a pattern.
+    pub(crate) fn check_topic_pattern(&self, wanted: &Pattern) -> Result<(), Error> {
+        if self.topics.is_empty() || self.topics.iter().any(|own| own.includes(wanted)) {
+            return Ok(());
+        }
+
+        let wanted = wanted.to_string();
+        Err(self.refused(&format!("does not reach all topics that fit {wanted:?}")))
+    }
+
+    /// Like [`Self::check_subscribers`], for every topic that fits a pattern.
+    pub(crate) fn check_pattern_subscribers(&self, wanted: &Pattern) -> Result<(), Error> {
+        if self.topics.is_empty() {
+            return self.check_subscribers(&wanted.to_string());
+        }
+        self.check_topic_pattern(wanted)
+    }
+
     /// Checks that the key reaches all users and topics.
     pub(crate) fn check_all(&self) -> Result<(), Error> {
         if self.users.is_empty() && self.topics.is_empty() {

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::json;
 use switchboard_directory::Role;
-use switchboard_directory::limits::OFFLINE_AFTER_MS_MAX;
+use switchboard_directory::limits::{CHANNEL_BYTES_MAX, OFFLINE_AFTER_MS_MAX};
+use switchboard_directory::pattern::Pattern;
 use switchboard_push::shares::SharePermit;
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
@@ -29,13 +30,13 @@ use crate::extract::request::Query;
 use crate::extract::sse::{self, NDJSON};
 use crate::extract::tenant::Tenant;
 use crate::extract::validity::Validity;
-use crate::route::parameter::{Parameter, header, query, user};
+use crate::route::parameter::{self, Parameter, header, query, user};
 use crate::route::{Route, Success, failure};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
 
 /// Types of changes.
-pub(crate) const TYPES: [&str; 11] = [
+pub(crate) const TYPES: [&str; 15] = [
     "user.online",
     "user.offline",
     "connection.opened",
@@ -47,7 +48,15 @@ pub(crate) const TYPES: [&str; 11] = [
     "gateway.down",
     "gateway.draining",
     "gateway.undrained",
+    "member.joined",
+    "member.left",
+    "topic.occupied",
+    "topic.vacated",
 ];
+
+/// Maximum length of the filter for topics, in bytes: the longest name with an escape before each
+/// character.
+const TOPIC_FILTER_BYTES_MAX: usize = 2 * CHANNEL_BYTES_MAX;
 
 /// Interval of heartbeats on an idle watch, because proxies close silent connections.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -77,7 +86,7 @@ async fn watch(
     request: Request,
 ) -> Result<Response, Error> {
     let wanted = feed_request(&caller.tenant, &query, request.headers())?;
-    check_users(&caller, &wanted)?;
+    check_reach(&caller, &wanted)?;
 
     let format = WatchFormat::accepted(request.headers());
     let stop = ListenerInfo::stop_of(request.extensions());
@@ -108,14 +117,22 @@ async fn watch(
     Ok(answer(frames.take_until(end), format))
 }
 
-/// Checks that the caller reaches every user whose changes the feed can contain. With a filter for
-/// users, it contains nothing about topics and gateways.
-fn check_users(caller: &Caller, wanted: &FeedRequest) -> Result<(), Error> {
-    match (&wanted.user, wanted.bare_prefix()) {
-        (Some(user), _) => caller.check_user(user),
-        (None, Some(prefix)) => caller.check_prefix(prefix),
-        (None, None) => caller.check_all(),
+/// Checks that the caller reaches every user and topic whose changes the feed can contain. With a
+/// filter for either, it contains nothing about gateways.
+fn check_reach(caller: &Caller, wanted: &FeedRequest) -> Result<(), Error> {
+    match (&wanted.user, wanted.bare_prefix(), &wanted.topic) {
+        (Some(user), _, _) => caller.check_user(user)?,
+        (None, Some(prefix), _) => caller.check_prefix(prefix)?,
+        (None, None, Some(topic)) => return caller.check_pattern_subscribers(topic),
+        (None, None, None) => return caller.check_all(),
     }
+
+    // Among the changes of users, only those about members name a topic.
+    if !wanted.wants_members() {
+        return Ok(());
+    }
+    let any = Pattern::new("*");
+    caller.check_topic_pattern(wanted.topic.as_ref().unwrap_or(&any))
 }
 
 fn answer(
@@ -187,9 +204,23 @@ fn feed_request(tenant: &Tenant, query: &Query, headers: &HeaderMap) -> Result<F
         types,
         user,
         prefix,
+        topic: query.text("topic").map(topic_filter).transpose()?,
         offline_after,
         settled: settled.flatten(),
     })
+}
+
+/// Parses a name or a pattern of topics.
+fn topic_filter(text: &str) -> Result<Pattern, Error> {
+    let pattern = Pattern::new(text);
+    // A gateway passes the pattern on in this form, which the node has to accept as well.
+    let bytes = pattern.to_string().len().max(text.len());
+    if bytes > TOPIC_FILTER_BYTES_MAX || text.contains(char::is_control) {
+        return Err(Error::bad_request(format!(
+            "topic: 1 to {TOPIC_FILTER_BYTES_MAX} bytes of text without control characters"
+        )));
+    }
+    Ok(pattern)
 }
 
 /// Checks the name of a type of changes.
@@ -292,7 +323,7 @@ const OF_WATCH: &[Parameter] = &[
     ),
     query(
         "types",
-        "Only these types of events, separated by commas.",
+        "Only these types of events, separated by commas; default: all except those about members.",
         |_| json!({"type": "string", "examples": [TYPES[..2].join(",")]}),
     ),
     query("user", "Only events of this user.", |_| user()),
@@ -300,6 +331,11 @@ const OF_WATCH: &[Parameter] = &[
         "prefix",
         "Only events of users whose ID starts with this text.",
         |_| json!({"type": "string"}),
+    ),
+    query(
+        "topic",
+        "Only events of this topic, or of the topics that fit this pattern.",
+        |_| parameter::text(1, TOPIC_FILTER_BYTES_MAX),
     ),
     query(
         "offline_after_ms",

@@ -52,7 +52,7 @@ pub(crate) struct NewWebhook {
     /// Headers of the requests. Answers hide them, like a password of the URL.
     #[serde(default)]
     headers: BTreeMap<String, String>,
-    /// Only these types of events; empty: all.
+    /// Only these types of events; empty: all except those about members.
     #[serde(default)]
     types: Vec<String>,
     /// Only events of this user.

@@ -1,5 +1,6 @@
 //! Changes that wait for one webhook receiver, in one queue per user, so that a refused change
-//! delays only its own user. For the webhooks of an app, a channel takes the place of the user.
+//! delays only its own user. For the webhooks of an app, a channel takes the place of the user, and
+//! for member events their topic does.
 //!
 //! This file has no tasks and no sockets: the caller reports what happened and when, and asks for
 //! the next request. Each user has at most one request in flight, so the changes of a user arrive

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use switchboard_directory::{Event, Revision};
+use switchboard_directory::{Event, MemberEvent, Revision};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
@@ -11,6 +11,7 @@ use switchboard_wire::peer::WatchFrame;
 
 use super::closed_connections::RetainedSessionEnd;
 use super::event_json;
+use super::member_events::{MemberCursor, RetainedMembers};
 use super::user_index::{RUN_BYTES, STEP_BYTES};
 
 /// Estimated memory of a change besides its fields: the overhead of three allocations, and its
@@ -35,7 +36,9 @@ pub(crate) struct Change {
     /// Ends of sessions among the events, in order.
     pub(crate) ends: Box<[RetainedSessionEnd]>,
     frame: Lock<StoredFrame>,
+    /// Number of events in the frame.
     len: usize,
+    members: Option<Box<RetainedMembers>>,
     /// Decoded events, which readers share as long as one of them has them.
     events: Lock<Weak<Vec<Event>>>,
 }
@@ -47,6 +50,7 @@ impl Change {
         at_ms: u64,
         events: Vec<Event>,
         ends: Vec<RetainedSessionEnd>,
+        members: Vec<MemberEvent>,
     ) -> (Arc<Self>, Arc<Vec<Event>>) {
         let message = WatchMessage::from(WatchFrame::Events {
             revision,
@@ -62,9 +66,15 @@ impl Change {
             ends: ends.into(),
             frame,
             len: events.len(),
+            members: (!members.is_empty()).then(|| Box::new(RetainedMembers::new(members))),
             events: Lock::new(Arc::downgrade(&events)),
         };
         (Arc::new(change), events)
+    }
+
+    /// Whether the frame has events. A revision may have only member events.
+    pub(crate) fn concerns_replicas(&self) -> bool {
+        self.len > 0
     }
 
     /// Frame for watchers.
@@ -89,9 +99,14 @@ impl Change {
         }
     }
 
-    /// Number of events.
+    /// Number of events, including member events.
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.len + self.members.as_deref().map_or(0, RetainedMembers::len)
+    }
+
+    /// Member events, if there are any.
+    pub(crate) fn members(&self) -> Option<MemberCursor> {
+        self.members.as_deref().map(RetainedMembers::cursor)
     }
 
     /// Events, in order.
@@ -143,8 +158,10 @@ impl Change {
             StoredFrame::Plain(frame) => frame.len(),
             StoredFrame::Compressed(bytes) => bytes.len(),
         };
+        let ends: usize = self.ends.iter().map(closed).sum();
+        let members = self.members.as_deref().map_or(0, RetainedMembers::bytes);
 
-        fixed + frame + self.len * STEP_BYTES + self.ends.iter().map(closed).sum::<usize>()
+        fixed + frame + self.len * STEP_BYTES + ends + members
     }
 }
 

@@ -6,6 +6,8 @@ use switchboard_directory::scope::{Membership, bare};
 use switchboard_directory::{ConnectionId, Event, Revision};
 use switchboard_wire::http::{EventLine, ServerEndCause};
 
+use super::member_events::MemberRecord;
+
 /// Type of the line about the first connection of a user.
 pub(crate) const ONLINE: &str = "user.online";
 
@@ -200,6 +202,31 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
             }]
         }
     }
+}
+
+/// Lines of one member event, in order.
+pub(crate) fn member_lines<'a>(
+    record: MemberRecord<'a>,
+    revision: Revision,
+    at: &'a str,
+) -> impl Iterator<Item = EventLine<'a>> {
+    let topic = bare(record.topic);
+    let line = |kind: &'a str, user: Option<&'a str>| EventLine {
+        kind,
+        user,
+        topic: Some(topic),
+        at: Some(at),
+        ..blank(revision)
+    };
+    let of_user = |kind: &'a str| Some(line(kind, Some(record.user)));
+    let of_topic = |kind: &'a str| record.is_alone.then(|| line(kind, None));
+
+    let lines = if record.is_join {
+        [of_topic("topic.occupied"), of_user("member.joined")]
+    } else {
+        [of_user("member.left"), of_topic("topic.vacated")]
+    };
+    lines.into_iter().flatten()
 }
 
 fn blank(revision: Revision) -> EventLine<'static> {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use switchboard_directory::{Directory, Event, Revision, scope};
+use switchboard_directory::{Directory, Event, MemberEvent, Revision, scope};
 use switchboard_runtime::threads;
 use tokio::sync::{Notify, watch};
 
@@ -129,15 +129,18 @@ impl WatchHub {
         at_ms: u64,
         events: Vec<Event>,
         ends: Vec<RetainedSessionEnd>,
+        members: Vec<MemberEvent>,
     ) {
         if self.retention.events == 0 {
             self.held().floor = revision;
-        } else if !events.is_empty() {
-            let (change, events) = Change::new(revision, at_ms, events, ends);
+        } else if !events.is_empty() || !members.is_empty() {
+            let (change, events) = Change::new(revision, at_ms, events, ends, members);
             let bytes = change.bytes();
 
             let mut held = self.held();
-            held.index(&change, &events);
+            if !events.is_empty() {
+                held.index(&change, &events);
+            }
             held.events += change.len();
             held.bytes += bytes;
             if !change.is_settled() {
@@ -153,7 +156,9 @@ impl WatchHub {
             self.publish_unsettled(&held);
             drop(held);
 
-            self.interests.route(&change, &events);
+            if change.concerns_replicas() {
+                self.interests.route(&change, &events);
+            }
             let asks_release = |event: &Event| matches!(event, Event::ReleaseAsked { .. });
             if events.iter().any(asks_release) {
                 self.release
@@ -588,7 +593,7 @@ mod tests {
             gateway: "g".into(),
             reason: Reason::Closed,
         };
-        hub.publish(revision, 0, vec![event], Vec::new());
+        hub.publish(revision, 0, vec![event], Vec::new(), Vec::new());
     }
 
     fn revisions(hub: &WatchHub, cursor: Revision) -> Result<Vec<Revision>, CompactedError> {
@@ -608,7 +613,7 @@ mod tests {
             gateway: "gateway-1".into(),
         };
         let events: Vec<Event> = (0..DECODED_MAX).map(joined).collect();
-        hub.publish(1, 0, events.clone(), Vec::new());
+        hub.publish(1, 0, events.clone(), Vec::new(), Vec::new());
         let change = hub.change(1).unwrap();
         let bytes = hub.retained().bytes;
         let frame = change.frame();

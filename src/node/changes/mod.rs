@@ -5,4 +5,5 @@ pub(super) mod closed_connections;
 pub(super) mod event_json;
 pub(super) mod hub;
 pub(super) mod interests;
+pub(super) mod member_events;
 pub(super) mod user_index;

@@ -5,6 +5,7 @@
 //! that moment and before anything later.
 
 pub(super) mod history;
+mod members;
 mod offline_grace;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use crate::changes::change::Change;
 use crate::changes::closed_connections::ClosedConnections;
 use crate::changes::event_json::{self, ServerDownLine};
 use crate::changes::hub::{Position, WatchHub};
+use crate::changes::member_events::MemberCursor;
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
 use offline_grace::{Absence, Absences};
@@ -39,7 +41,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Changes read from the hub at a time.
 const CHANGES_PER_READ: usize = 64;
 
-/// Connections of an ended session that are shown at a time.
+/// Connections of an ended session, or member events, that are shown at a time.
 const SLICE: usize = 256;
 
 /// State that all feeds of a node share.
@@ -53,11 +55,13 @@ pub(super) struct Feeds {
     pub(super) process: Arc<str>,
 }
 
-/// Feed line, with the user and the place of its change.
+/// Feed line, with the subject and the place of its change.
 #[derive(Debug, Clone)]
 pub(super) struct FeedEntry {
     pub(super) item: FeedItem,
-    pub(super) user: Option<Arc<str>>,
+    /// Stored name within which a webhook keeps the order: the topic of a line about members, or
+    /// else the user. A topic and a user with equal names only share a queue.
+    pub(super) subject: Option<Arc<str>>,
     /// Place of the change; `None` for a progress line.
     pub(super) place: Option<FeedPlace>,
     /// Place of the first `user.offline` line that still waits for the grace.
@@ -100,6 +104,8 @@ struct Expansion {
     n: u32,
     /// Connections that the end of a session closed, and the position of the next one.
     closing: Option<(Arc<ClosedConnections>, usize)>,
+    /// Unread member events, if the reader wants them.
+    members: Option<MemberCursor>,
 }
 
 impl Feeds {
@@ -108,8 +114,8 @@ impl Feeds {
         Ok(self.read(request, true)?.map(|entry| entry.item).boxed())
     }
 
-    /// Opens a feed that gives the user and the place of each line. Its lines contain no marks, so
-    /// they are the same for every reader.
+    /// Opens a feed that gives the subject and the place of each line. Its lines contain no marks,
+    /// so they are the same for every reader.
     pub(super) fn follow(
         self: &Arc<Self>,
         request: FeedRequest,
@@ -222,12 +228,19 @@ impl FeedReader {
                 continue;
             }
             if let Some(change) = self.changes.pop_front() {
+                // Events from before the start of the app belong to a removed app with its id.
+                let members = if self.request.wants_members() && change.revision > self.app_start {
+                    change.members()
+                } else {
+                    None
+                };
                 self.expanding = Some(Expansion {
                     events: change.events(),
                     change,
                     event: 0,
                     n: 0,
                     closing: None,
+                    members,
                 });
                 continue;
             }
@@ -282,7 +295,7 @@ impl FeedReader {
         (is_due && self.cursor >= self.last_line_revision).then_some(self.cursor)
     }
 
-    /// Shows the next event of the revision, or the next slice of the connections that it closed.
+    /// Shows the next event of the revision, or the next slice of its connections or members.
     /// `None` if the reader is so slow that the revision is no longer retained.
     async fn expand(&mut self) -> Option<()> {
         let mut expansion = self.expanding.take().expect("the caller has just seen it");
@@ -308,6 +321,10 @@ impl FeedReader {
                 expansion.closing = Some((end.closed_connections().await.ok()?, 0));
             }
             expansion.event += 1;
+        } else if let Some(mut members) = expansion.members.take() {
+            if self.queue_members(&mut expansion, &mut members, &at) {
+                expansion.members = Some(members);
+            }
         } else {
             self.cursor = change.revision;
             return Some(());
@@ -358,14 +375,14 @@ impl FeedReader {
         self.push(line, None, (revision, None), None, None);
     }
 
-    /// Queues a line, with the mark to resume after, the place of its change and the user.
+    /// Queues a line, with the mark to resume after, the place of its change and the subject.
     fn push(
         &mut self,
         line: EventLine<'_>,
         server_cause: Option<ServerEndCause>,
         mark: Mark,
         place: Option<FeedPlace>,
-        user: Option<Arc<str>>,
+        subject: Option<Arc<str>>,
     ) {
         let first_waiting = self.absences.first();
         let text =
@@ -382,7 +399,7 @@ impl FeedReader {
 
         self.ready.push_back(FeedEntry {
             item: FeedItem { mark, resume, json },
-            user,
+            subject,
             place,
             first_waiting,
         });
@@ -466,14 +483,14 @@ impl FeedReader {
 /// Whether the filter may want a line of this event, as far as that is known without encoding it.
 fn concerns(request: &FeedRequest, event: &Event) -> bool {
     match event.user() {
-        Some(user) => matches_user(request, user),
+        Some(user) => request.topic.is_none() && matches_user(request, user),
         None if request.user.is_some() || request.bare_prefix().is_some() => false,
         None => match event {
             Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => {
-                scope::app_of(topic) == request.app()
+                matches_topic(request, topic)
             }
             // All apps share the gateways.
-            _ => true,
+            _ => request.topic.is_none(),
         },
     }
 }
@@ -485,6 +502,11 @@ fn matches_user(request: &FeedRequest, user: &str) -> bool {
             .prefix
             .as_deref()
             .is_none_or(|prefix| user.starts_with(prefix))
+}
+
+fn matches_topic(request: &FeedRequest, topic: &str) -> bool {
+    let (app, name) = scope::split(topic);
+    app == request.app() && request.topic.as_ref().is_none_or(|only| only.fits(name))
 }
 
 fn wanted(request: &FeedRequest, line: &EventLine<'_>) -> bool {

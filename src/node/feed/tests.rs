@@ -1,6 +1,7 @@
 //! Feeds of a node without a log.
 
 mod absences;
+mod member_lines;
 
 use futures_util::StreamExt;
 use serde_json::Value;

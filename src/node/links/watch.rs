@@ -432,7 +432,7 @@ impl Watcher<'_> {
         };
 
         changes.retain(|change| change.revision <= until);
-        for change in &changes {
+        for change in changes.iter().filter(|change| change.concerns_replicas()) {
             self.writer.send_frame(&change.frame()).await?;
         }
 

@@ -84,7 +84,7 @@ impl Route for ChangeRoute {
     async fn next(&mut self) -> SourceItem {
         match self.source.next().await {
             source::SourceItem::Line(place, entry) => {
-                SourceItem::Event(entry.user, place, entry.item.json)
+                SourceItem::Event(entry.subject, place, entry.item.json)
             }
             source::SourceItem::Nothing => SourceItem::Nothing,
             source::SourceItem::Compacted(oldest) => {

@@ -48,6 +48,7 @@ impl Source {
             types: webhook.types.iter().map(text).collect(),
             user: webhook.user.as_ref().map(text),
             prefix: webhook.prefix.as_ref().map(text),
+            topic: None,
             offline_after,
             settled: None,
         };

@@ -31,6 +31,7 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 const EXAMPLES: &str = r#"Examples:
   switchboard watch --types user.online,user.offline --offline-after 10s
   switchboard watch --user alice -o json
+  switchboard watch --types member.joined,member.left --topic 'room:*'
   switchboard watch --from 905"#;
 
 /// Arguments of `watch`.
@@ -40,12 +41,15 @@ pub struct WatchArgs {
     /// Start after this mark: a revision, or a change within it
     #[arg(long, value_name = "R[.n]")]
     pub from: Option<String>,
-    /// Only changes of these types, separated by commas
+    /// Only changes of these types, separated by commas. By default, all but those about members
     #[arg(long, value_name = "TYPES")]
     pub types: Option<String>,
     /// Only changes of this user
     #[arg(long)]
     pub user: Option<String>,
+    /// Only changes of this topic, or of the topics that fit a pattern with *
+    #[arg(long, value_name = "PATTERN")]
+    pub topic: Option<String>,
     /// Delay of `user.offline`, which is omitted if the user returns sooner. At most 5m
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub offline_after: Option<Duration>,
@@ -89,6 +93,7 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
             ("from_revision", from.as_deref()),
             ("types", args.types.as_deref()),
             ("user", args.user.as_deref()),
+            ("topic", args.topic.as_deref()),
             ("offline_after_ms", offline_after.as_deref()),
         ]);
         let why = match open(&client, &format!("/v1/watch{path}")).await {

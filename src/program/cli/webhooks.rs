@@ -18,6 +18,7 @@ use super::{ApiOptions, CommandError, Exit};
 const EXAMPLES: &str = r#"Examples:
   switchboard webhooks
   switchboard webhooks add https://hooks.example.com/presence --types user.online,user.offline
+  switchboard webhooks add https://hooks.example.com/rooms --types topic.occupied,topic.vacated
   switchboard webhooks dead w-12
   switchboard webhooks remove w-12"#;
 
@@ -70,7 +71,8 @@ pub enum WebhooksVerb {
 pub struct WebhookArgs {
     /// URL of the receiver
     pub url: String,
-    /// Only changes of these types, such as `user.online,user.offline`. By default, all types
+    /// Only changes of these types, such as `user.online,user.offline`. By default, all but those
+    /// about members
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
     pub types: Vec<String>,
     /// Only changes of this user
@@ -231,6 +233,7 @@ struct ChangeSummary {
     revision: Option<u64>,
     n: Option<u32>,
     user: Option<String>,
+    topic: Option<String>,
 }
 
 async fn dead(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
@@ -246,7 +249,7 @@ async fn dead(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
 
     let mut table = api.output.table(
         &["mark", "type", "user", "given up at", "attempts", "error"],
-        &[],
+        &["topic"],
     );
     let shown = list.letters.len() as u64;
 
@@ -271,7 +274,7 @@ async fn dead(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
                 attempts,
                 letter.error,
             ],
-            [],
+            [or_none(line.topic)],
         );
     }
     table.show()?;

@@ -87,7 +87,7 @@ pub struct WebhookStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WebhookBehind {
-    /// User id; null for changes without a user.
+    /// User id, or the topic of member events; null for other changes without a user.
     pub user: Option<String>,
     /// Mark up to which every change of this user was delivered or is a dead letter.
     pub mark: String,
