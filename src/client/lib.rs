@@ -36,8 +36,8 @@ mod worker;
 
 pub use http_api::{
     Answer, Call, CallError, Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter,
-    ConnectionPages, Error, MessagePages, Push, ReplyErrors, Stored, StoredForUser, To, Watch,
-    WatchItem,
+    ConnectionPages, Error, MessagePages, Push, ReplyErrors, Stored, StoredForUser, To, UserTopic,
+    UserTopics, Watch, WatchItem,
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{
@@ -47,8 +47,9 @@ pub use switchboard_peer::{
 pub use switchboard_wire as wire;
 pub use wire::http::{
     ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode,
-    HandlerError, MessagePage, MetaAnswer, OwnerBody as Owner, PushAnswer, PushOutcome,
-    PushTarget as PushResult, ReplyError, StoredMessageBody as StoredMessage, TargetStatus,
-    UserBody as User, UserPushed, UsersPushAnswer,
+    HandlerError, MemberRuleInfo as MemberRule, MessagePage, MetaAnswer, OwnerBody as Owner,
+    PushAnswer, PushOutcome, PushTarget as PushResult, ReplyError,
+    StoredMessageBody as StoredMessage, TargetStatus, TopicUsers, UserBody as User, UserPushed,
+    UsersPushAnswer,
 };
 pub use worker::{Claim, ClaimError, Loss, Message, OwnedName, Worker, WorkerBuilder};

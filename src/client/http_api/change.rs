@@ -41,7 +41,8 @@ pub struct Change {
     pub(super) mark: Option<String>,
 }
 
-/// Kind of a change.
+/// Kind of a change. A watch shows the four kinds about members only if
+/// [`Watch::only`](super::Watch::only) names them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
 #[non_exhaustive]
 pub enum ChangeKind {
@@ -78,6 +79,18 @@ pub enum ChangeKind {
     /// A gateway has lost its last subscriber of a topic.
     #[serde(rename = "topic.left")]
     TopicLeft,
+    /// A user has become a member of a topic.
+    #[serde(rename = "member.joined")]
+    MemberJoined,
+    /// A user is no longer a member of a topic.
+    #[serde(rename = "member.left")]
+    MemberLeft,
+    /// A topic gets its first member.
+    #[serde(rename = "topic.occupied")]
+    TopicOccupied,
+    /// A topic has lost its last member.
+    #[serde(rename = "topic.vacated")]
+    TopicVacated,
     /// Kind that only later releases know.
     #[serde(untagged)]
     Other(String),
@@ -98,6 +111,10 @@ impl ChangeKind {
             Self::GatewayUndrained => "gateway.undrained",
             Self::TopicJoined => "topic.joined",
             Self::TopicLeft => "topic.left",
+            Self::MemberJoined => "member.joined",
+            Self::MemberLeft => "member.left",
+            Self::TopicOccupied => "topic.occupied",
+            Self::TopicVacated => "topic.vacated",
             Self::Other(name) => name,
         }
     }
@@ -121,6 +138,10 @@ mod tests {
             ChangeKind::GatewayUndrained,
             ChangeKind::TopicJoined,
             ChangeKind::TopicLeft,
+            ChangeKind::MemberJoined,
+            ChangeKind::MemberLeft,
+            ChangeKind::TopicOccupied,
+            ChangeKind::TopicVacated,
             ChangeKind::Other("user.asleep".to_owned()),
         ];
         for kind in kinds {

@@ -60,6 +60,7 @@ pub struct Watch {
     types: String,
     user: Option<String>,
     prefix: Option<String>,
+    topic: Option<String>,
     offline_after: Option<Duration>,
     /// Mark of the last item.
     mark: Option<String>,
@@ -86,6 +87,7 @@ impl Client {
             types: String::new(),
             user: None,
             prefix: None,
+            topic: None,
             offline_after: None,
             mark: None,
             lines: None,
@@ -118,6 +120,14 @@ impl Watch {
     #[must_use]
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
+        self
+    }
+
+    /// Shows only changes of this topic, or of the topics that fit a pattern such as `room:*`.
+    /// With a key that is limited to users, also call [`Self::after`] or name the users.
+    #[must_use]
+    pub fn topic(mut self, pattern: impl Into<String>) -> Self {
+        self.topic = Some(pattern.into());
         self
     }
 
@@ -276,6 +286,7 @@ impl Watch {
             ),
             ("user", self.user.as_deref()),
             ("prefix", self.prefix.as_deref()),
+            ("topic", self.topic.as_deref()),
             ("offline_after_ms", offline_after.as_deref()),
         ]);
         format!("/v1/watch{query}")
