@@ -29,7 +29,7 @@ pub struct Receiver {
     server: JoinHandle<()>,
 }
 
-const REFUSED: &str = "refused";
+pub const REFUSED: &str = "refused";
 
 impl Receiver {
     pub async fn start(secret: &'static str) -> Self {
@@ -69,11 +69,20 @@ impl Receiver {
         }
     }
 
-    /// First copy of each change, by user and in the order of arrival.
-    fn by_user(&self) -> BTreeMap<String, Vec<Value>> {
+    /// First copy of each change, in the order of arrival.
+    pub fn first_copies(&self) -> Vec<Value> {
         let mut seen = BTreeSet::new();
-        let taken = self.taken.lock().unwrap().clone();
-        by_user(taken.into_iter().filter(|event| seen.insert(mark(event))))
+        let mut taken = self.taken.lock().unwrap().clone();
+        taken.retain(|event| seen.insert(mark(event)));
+        taken
+    }
+
+    fn by_user(&self) -> BTreeMap<String, Vec<Value>> {
+        by_user(self.first_copies().into_iter())
+    }
+
+    pub fn accept_all(&self) {
+        self.refuses.store(false, Ordering::Relaxed);
     }
 
     pub fn has(&self, user: &str) -> bool {

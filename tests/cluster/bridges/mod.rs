@@ -26,7 +26,7 @@ use crate::harness::{Cluster, Load, Process, Socket, eventually, in_time, patien
 
 /// Redis server that keeps everything on disk. Its address accepts connections also while the
 /// server is down, and closes them.
-struct Redis {
+pub struct Redis {
     url: String,
     server: RedisServer,
     _folder: tempfile::TempDir,
@@ -54,7 +54,7 @@ async fn relay(listener: TcpListener, socket: PathBuf, tls: Option<TlsAcceptor>)
 
 impl Redis {
     /// Starts a server; `None` if Redis is not installed.
-    async fn start() -> Option<Self> {
+    pub async fn start() -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let server =
             RedisServer::start(folder.path(), None, "appendonly yes\nappendfsync always").await?;
@@ -168,7 +168,7 @@ impl Redis {
     }
 
     /// Entries of a stream as lists of names and values.
-    async fn entries(&self, stream: &str) -> Vec<BTreeMap<String, String>> {
+    pub async fn entries(&self, stream: &str) -> Vec<BTreeMap<String, String>> {
         let entries: Vec<(String, Vec<(String, String)>)> =
             self.run(cmd("XRANGE").arg(stream).arg("-").arg("+")).await;
         entries
@@ -180,7 +180,7 @@ impl Redis {
 
 impl Cluster {
     /// Starts a bridge to this cluster, and waits until it works.
-    async fn bridge(&self, redis: &Redis, name: &str, flags: &[&str]) -> Process {
+    pub async fn bridge(&self, redis: &Redis, name: &str, flags: &[&str]) -> Process {
         let bridge = self.start_bridge(redis, name, flags).await;
         self.http.wait_ready(&metrics(&bridge)).await;
         bridge

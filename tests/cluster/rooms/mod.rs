@@ -3,6 +3,7 @@
 mod departures;
 mod gateways;
 mod protocols;
+mod readers;
 
 use std::time::Duration;
 
