@@ -12,7 +12,7 @@
 //! | [`check`] | checkers: pure functions from a history to a [`verdict`] |
 //! | [`report`] | folder with the verdict, charts and a timeline |
 //! | [`simulation`] | the whole cluster in one thread on simulated time |
-//! | `calls`, `residents`, `sockets` | clients for both kinds of runs |
+//! | `calls`, `residents`, `rooms`, `sockets` | clients for both kinds of runs |
 //! | `server` | WebSocket server with a session stream, for both kinds of runs |
 //! | [`mutants`] | changes that each break a promise or revert a fix, to test the tests |
 //!
@@ -34,6 +34,7 @@ pub mod limits;
 pub mod mutants;
 pub mod report;
 mod residents;
+mod rooms;
 pub mod run;
 mod server;
 pub mod simulation;

@@ -44,7 +44,13 @@ pub(crate) async fn get(stream: net::Stream, path: &str) -> Option<Value> {
     exchange(stream, "GET", path, "").await
 }
 
-async fn exchange(stream: net::Stream, method: &str, path: &str, body: &str) -> Option<Value> {
+/// Sends a request over an open stream, and returns the body of the answer.
+pub(crate) async fn exchange(
+    stream: net::Stream,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Option<Value> {
     let answer = request(stream, method, path, body).await?;
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }

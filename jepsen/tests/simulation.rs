@@ -95,6 +95,14 @@ fn simulation_of_servers_with_session_streams_finds_nothing() {
     }
 }
 
+/// A scenario has the same clients under scripted faults.
+#[test]
+#[ignore = "a long run: .ci/full long"]
+fn simulation_of_rooms_finds_nothing() {
+    let (valid, text) = simulate(&["--rooms", "--seeds", "1..4", "--faults", "30s"]);
+    assert!(valid && text.contains("member.left"), "{text}");
+}
+
 /// The scenarios have each of these situations alone.
 #[test]
 #[ignore = "a long run: .ci/full long"]

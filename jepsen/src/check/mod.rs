@@ -29,6 +29,7 @@ pub mod push;
 pub mod reachable;
 pub mod residents;
 pub mod resume;
+pub mod rooms;
 pub mod silent_loss;
 #[cfg(test)]
 mod told;

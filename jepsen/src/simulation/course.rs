@@ -20,6 +20,7 @@ use super::planted::PlantedBug;
 use super::prober::Prober;
 use super::residents::Residents;
 use super::resumers::Resumer;
+use super::rooms::Rooms;
 use super::world::SimulatedSystem;
 use super::{randomness, warnings};
 use crate::age::Age;
@@ -63,6 +64,8 @@ pub(super) struct Plan {
     pub(super) slow_loads: bool,
     /// Number of servers with session streams.
     pub(super) servers: usize,
+    /// Whether clients also use topics with member rules.
+    pub(super) rooms: bool,
 }
 
 /// Result of a run.
@@ -100,8 +103,12 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     let mut course = SimulationRun::new(plan, shape, &mut rng);
 
     course.start(&mut rng);
+    let rooms = plan.rooms.then(|| Rooms::start(&mut course));
     course.go_wrong(plan.faults);
     course.recover();
+    if let Some(rooms) = rooms {
+        rooms.end(&mut course);
+    }
     course.serve();
     course.end()
 }
@@ -286,7 +293,7 @@ impl SimulationRun {
         self.faults.start_later(host, &self.cluster, self.now);
     }
 
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.book.violation().is_some()
     }
 

@@ -13,7 +13,7 @@
 //! | `checks`, `availability`, `load_checks`, `stream_checks` | checks after each step |
 //! | `warnings` | invariants checked in the logs |
 //! | `cluster`, `servers` | processes |
-//! | `clients`, `prober`, `resumers`, `calls`, `residents` | users and services |
+//! | `clients`, `prober`, `resumers`, `calls`, `residents`, `rooms` | users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `tests` | scenarios: scripted steps in place of random faults and users |
 //! | `machine`, `network`, `pipes`, `loads` | simulated clocks, links, sockets and load times |
@@ -37,6 +37,7 @@ mod prober;
 mod randomness;
 mod residents;
 mod resumers;
+mod rooms;
 mod runs;
 mod servers;
 mod stream_checks;

@@ -56,6 +56,9 @@ pub struct Arguments {
     /// Number of servers with session streams, which take clients beside the gateways.
     #[arg(long, value_name = "N", default_value_t = 0)]
     servers: usize,
+    /// Add clients that enter, list and watch topics with member rules.
+    #[arg(long)]
+    rooms: bool,
     /// Plant a bug, to test the checks.
     #[arg(long, value_name = "BUG", value_enum, default_value = "nothing")]
     plant: PlantedBug,
@@ -87,6 +90,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         strand_leader: strands_leader,
         slow_loads,
         servers,
+        rooms,
         ..
     } = *arguments;
     let limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
@@ -100,6 +104,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         strands_leader,
         slow_loads,
         servers,
+        rooms,
     };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
@@ -187,6 +192,9 @@ fn told(arguments: &Arguments) -> String {
     }
     if arguments.slow_loads {
         told += " --slow-loads";
+    }
+    if arguments.rooms {
+        told += " --rooms";
     }
     if arguments.servers > 0 {
         told += &format!(" --servers {}", arguments.servers);
@@ -290,6 +298,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
         .args(arguments.partial.then_some("--partial"))
         .args(arguments.strand_leader.then_some("--strand-leader"))
         .args(arguments.slow_loads.then_some("--slow-loads"))
+        .args(arguments.rooms.then_some("--rooms"))
         .args(arguments.age.map(|age| format!("--age={age}")))
         .arg(format!("--limits={}", arguments.limits))
         .arg(format!("--servers={}", arguments.servers))

@@ -20,6 +20,7 @@ mod pushers;
 mod reachable;
 mod register;
 mod resume;
+mod rooms;
 mod streams;
 mod topics;
 mod upgrade;
@@ -48,6 +49,7 @@ pub const WORKLOADS: &[Workload] = &[
     messages::REDIS,
     topics::TOPICS,
     presence::PRESENCE,
+    rooms::ROOMS,
     membership::MEMBERSHIP,
     leaders::LEADERS,
     upgrade::UPGRADE,

@@ -5,6 +5,7 @@ mod clients;
 mod loads;
 mod ownership;
 mod resumes;
+mod rooms;
 mod script;
 mod stalls;
 mod twins;

@@ -97,7 +97,7 @@ fn run_in_new_process(seed: u64) {
 
 /// Simulated cluster under the control of a scenario. Time passes only within its methods.
 pub(super) struct Script {
-    run: SimulationRun,
+    pub(super) run: SimulationRun,
 }
 
 impl Script {
@@ -112,6 +112,7 @@ impl Script {
             strands_leader: false,
             slow_loads: false,
             servers: 0,
+            rooms: false,
         };
         let quick = (Duration::from_micros(100), Duration::from_millis(2));
         let mut rng = Rng::with_seed(seed);
