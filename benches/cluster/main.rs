@@ -26,6 +26,7 @@ mod gateways;
 mod growth;
 mod handover;
 mod idle;
+mod members;
 mod peers;
 mod plot;
 mod presence;
@@ -58,12 +59,13 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 34] = [
+const PARTS: [(&str, Part); 35] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
     ("topics", |table| Box::pin(topics::run(table))),
     ("presence", |table| Box::pin(presence::run(table))),
+    ("members", |table| Box::pin(members::run(table))),
     ("publishing", |table| Box::pin(publishing::run(table))),
     ("quiet", |table| Box::pin(quiet::run(table))),
     ("distant", |table| Box::pin(distant::run(table))),

@@ -32,7 +32,7 @@ use servers::RedisAdapter;
 
 const CLIENTS: usize = 1000;
 
-fn has_flag(flag: &str) -> bool {
+pub(crate) fn has_flag(flag: &str) -> bool {
     std::env::args().any(|argument| argument == flag)
 }
 
