@@ -59,11 +59,17 @@ func (byUser socketsByUser) supersede(reg *Registration) (operations []operation
 		}
 
 		// The place has to be free before the registration, so the unregistration moves from the
-		// end of the queue into this batch.
+		// queue into this batch. Only the leaves of the socket are behind it.
 		other.evict(ErrClosed, endSuperseded, closeSuperseded, "")
 		unsent := &reg.registry.session.unsent
-		unsent.Remove(unsent.Back())
-		operations = append(operations, unregistration{other.serial, endSuperseded}.operation())
+		change := unregistration{other.serial, endSuperseded}
+		for place := unsent.Back(); place != nil; place = place.Prev() {
+			if place.Value == change {
+				unsent.Remove(place)
+				break
+			}
+		}
+		operations = append(operations, change.operation())
 	}
 	return operations
 }
