@@ -257,25 +257,27 @@ func (r *Registry) attach(way *route) *Error {
 		return nil
 	}
 
+	if r.members.outgrows(s) && r.hasLease() {
+		failure = errOldCarrier()
+		s.close(0, failure)
+		return failure
+	}
+
 	c.attachment++
 	s.attachment = c.attachment
-	body := attachRequest{
-		Gateway: r.settings.Name, Nonce: r.nonce, Attachment: c.attachment, Session: r.session.id,
-		URL: r.settings.URL, LeaseMs: millis(r.settings.Lease),
-	}
-	if s.hello.Version >= 2 {
-		body.Kinds = true
-		// A connection of Settings.DialContext may have no address.
-		body.Socket = fmt.Sprint(s.socket.LocalAddr())
-		body.ReattachMs = millis(r.settings.Reattach)
-	}
 
 	sent := time.Now()
 	isAnswered := false
 	// The reader adopts the stream, because the next frame may belong to the new session.
-	s.request("attach", body, nil, func(raw response) {
+	s.request("attach", r.attachRequest(s), nil, func(raw response) {
 		var answer syncResponse
-		if answer, failure = renewalOf(raw); failure == nil {
+		answer, failure = renewalOf(raw)
+		// The former stream may have sent the first member meanwhile.
+		if failure == nil && answer.Session == r.session.id && r.members.outgrows(s) {
+			failure = errOldCarrier()
+		}
+
+		if failure == nil {
 			r.adopt(s, sent, answer)
 		} else {
 			s.close(0, failure)
@@ -290,6 +292,29 @@ func (r *Registry) attach(way *route) *Error {
 		s.close(0, fmt.Errorf("no response to the attach within %v", attachWithin))
 	}
 	return failure
+}
+
+func errOldCarrier() *Error {
+	return errorf(CodeUnavailable, "the gateway is too old for member rules")
+}
+
+func (r *Registry) attachRequest(s *stream) attachRequest {
+	body := attachRequest{
+		Gateway: r.settings.Name, Nonce: r.nonce, Attachment: s.attachment,
+		URL: r.settings.URL, LeaseMs: millis(r.settings.Lease),
+	}
+	// Without the ID, a new session replaces the one whose members could never leave.
+	if !r.members.outgrows(s) {
+		body.Session = r.session.id
+	}
+
+	if s.hello.Version >= 2 {
+		body.Kinds = true
+		// A connection of Settings.DialContext may have no address.
+		body.Socket = fmt.Sprint(s.socket.LocalAddr())
+		body.ReattachMs = millis(r.settings.Reattach)
+	}
+	return body
 }
 
 func (r *Registry) adopt(s *stream, sent time.Time, answer syncResponse) {

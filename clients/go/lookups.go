@@ -130,11 +130,7 @@ func (s *Service) Members(ctx context.Context, topic string) (Members, error) {
 		}
 
 		all.Members = append(all.Members, page.Members.Members...)
-		for _, gateway := range page.Unknown {
-			if !contains(all.Unknown, gateway) {
-				all.Unknown = append(all.Unknown, gateway)
-			}
-		}
+		all.Unknown = appendNew(all.Unknown, page.Unknown)
 
 		if page.NextCursor == "" {
 			return all, nil
@@ -169,6 +165,16 @@ func (u User) named(user string) User {
 		u.Connections[index].User = user
 	}
 	return u
+}
+
+// appendNew appends the names that a list lacks.
+func appendNew(names, more []string) []string {
+	for _, name := range more {
+		if !contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func contains[T comparable](items []T, wanted T) bool {

@@ -88,6 +88,7 @@ type Registry struct {
 	carrier   carrierState
 	session   sessionState
 	topics    topicState
+	members   memberState
 	pushes    pushQueue
 	recent    recentWrites
 	log       logState
@@ -256,6 +257,7 @@ func (r *Registry) shutDown(ctx context.Context) error {
 
 	r.cancel()
 	r.session.stopTimers()
+	r.members.retryTimer.stop()
 	r.closeStreams()
 	r.abandonPushes()
 	return err

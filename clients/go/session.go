@@ -37,7 +37,8 @@ type sessionState struct {
 	answered time.Time
 	revision uint64
 	draining bool
-	// unsent has the changes that no batch has taken yet: *Registration, *topic and unregistration.
+	// unsent has the changes that no batch has taken yet: *Registration, unregistration, *topic,
+	// *userMembership and memberReport.
 	unsent list.List
 	// taken has the operations without results. Its first batchSize are the batch number seq.
 	taken     []operation
@@ -73,12 +74,15 @@ type operation struct {
 	// With Since, a later session does not take the user from a newer socket.
 	Since uint64 `json:"since,omitempty"`
 	*RegisterOptions
-	Topics []string  `json:"topics,omitempty"`
-	Reason endReason `json:"reason,omitempty"`
+	Topics  []string      `json:"topics,omitempty"`
+	Reason  endReason     `json:"reason,omitempty"`
+	Topic   string        `json:"topic,omitempty"`
+	Version *memberReport `json:"version,omitempty"`
 
-	// The result of a register goes to registration, and that of a join to topic.
+	// The result of a register goes to registration, and that of a join to topic or member.
 	registration *Registration
 	topic        *topic
+	member       *userMembership
 }
 
 type operationResult struct {
@@ -91,6 +95,8 @@ type syncRequest struct {
 	Seq     uint64      `json:"seq,omitempty"`
 	Ops     []operation `json:"ops,omitempty"`
 	Pending []uint64    `json:"pending,omitempty"`
+	// MemberRules asks for the patterns.
+	MemberRules bool `json:"member_rules,omitempty"`
 }
 
 type openSync struct {
@@ -110,6 +116,7 @@ type syncResponse struct {
 	Requests     []release         `json:"requests"`
 	Draining     bool              `json:"draining"`
 	Revision     uint64            `json:"revision"`
+	MemberRules  memberRulesNotice `json:"member_rules"`
 }
 
 type release struct {
@@ -134,6 +141,19 @@ func (r *Registry) hasLease() bool { return time.Now().Before(r.session.serveUnt
 
 // mayLive reports whether the directory may still have the session.
 func (s *sessionState) mayLive() bool { return time.Now().Before(s.serveUntil.Add(s.renewEvery)) }
+
+// queueIf keeps a change in the queue while it is needed. It takes the place of the change, which
+// is nil outside the queue, and returns the new one.
+func (s *sessionState) queueIf(isNeeded bool, change any, place *list.Element) *list.Element {
+	if isNeeded && place == nil {
+		return s.unsent.PushBack(change)
+	}
+	if !isNeeded && place != nil {
+		s.unsent.Remove(place)
+		return nil
+	}
+	return place
+}
 
 // syncChanges sends the queued changes, unless a failed sync has its pause.
 func (r *Registry) syncChanges() {
@@ -184,6 +204,8 @@ func (r *Registry) nextRequest() (request syncRequest) {
 		request.Ops = withoutLateTakeovers(s.taken[:s.batchSize])
 	}
 
+	request.MemberRules = r.members.isStale
+
 	// The order of a map varies, so each of many waiting registrations gets its turn.
 	for reg := range s.pending {
 		request.Pending = append(request.Pending, reg.serial)
@@ -206,6 +228,10 @@ func (r *Registry) takeUnsent() (operations []operation) {
 
 		switch change := unsent.Remove(unsent.Front()).(type) {
 		case *topic:
+			operations = append(operations, change.take(r))
+		case *userMembership:
+			operations = append(operations, change.take(r))
+		case memberReport:
 			operations = append(operations, change.take(r))
 		case unregistration:
 			operations = append(operations, change.operation())
@@ -272,6 +298,7 @@ func (r *Registry) renew(sent time.Time, answer syncResponse) {
 	r.extendLease(sent.Add(fromMillis(answer.ServeMs)))
 	s.revision = answer.Revision
 	s.renewEvery = fromMillis(answer.RenewEveryMs)
+	r.noteMemberRules(answer.MemberRules)
 
 	if answer.Draining && !s.draining && r.settings.OnDrain != nil {
 		r.spawn(r.settings.OnDrain)
@@ -300,8 +327,9 @@ func (r *Registry) syncSucceeded(renewEvery time.Duration) {
 	s.isOutage = false
 	s.outageTimer.stop()
 	r.carrierWorks()
+	r.advanceMembers()
 
-	if len(s.taken) > 0 || s.unsent.Len() > 0 {
+	if len(s.taken) > 0 || s.unsent.Len() > 0 || r.members.needsSync() {
 		r.sync()
 		return
 	}
@@ -373,6 +401,10 @@ func (r *Registry) settleBatch(results []operationResult, missed map[*Registrati
 			r.refuseJoin(op.topic, *result.Error)
 		case op.topic != nil:
 			op.topic.confirmJoin(missed)
+		case op.member != nil && result.Error != nil:
+			op.member.refuse(r, *result.Error)
+		case op.member != nil:
+			op.member.confirm(r)
 		}
 	}
 }
@@ -401,6 +433,7 @@ func (reg *Registration) settle(result operationResult, missed map[*Registration
 		reg.served = true
 		reg.since = result.Granted
 		delete(reg.registry.session.pending, reg)
+		reg.followRules()
 	case result.Pending:
 		reg.registry.session.pending[reg] = struct{}{}
 	}
@@ -421,6 +454,8 @@ func (r *Registry) attached(sent time.Time, answer syncResponse) {
 	r.session.dropOpenSync()
 	if answer.Session != r.session.id {
 		r.restart(answer.Session)
+	} else if r.carrier.current.hello.Version < memberRulesVersion {
+		r.forgetMemberRules()
 	}
 
 	r.renew(sent, answer)
@@ -442,6 +477,7 @@ func (r *Registry) restart(id string) {
 	s.batchSize = 0
 	s.pending = map[*Registration]struct{}{}
 	s.unsent.Init()
+	r.forgetMemberRules()
 	r.rejoinTopics()
 
 	all := make([]*Registration, 0, len(r.registrations))

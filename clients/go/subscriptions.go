@@ -79,7 +79,7 @@ func (s subscription) settle(isLate bool) status {
 	isConfirmed := true
 	hasFailed := false
 	for _, m := range s.memberships {
-		isConfirmed = isConfirmed && m.topic.state == joinConfirmed
+		isConfirmed = isConfirmed && m.isConfirmed()
 		hasFailed = hasFailed || m.err != nil
 	}
 
@@ -113,6 +113,7 @@ func (s subscription) activate() {
 		m.requests--
 		if !m.isActive {
 			m.isActive = true
+			m.followRules()
 			added = append(added, m.topic.name)
 		}
 	}

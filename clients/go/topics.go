@@ -27,7 +27,7 @@ type topic struct {
 	unsent *list.Element
 }
 
-// joinState is what the batches so far have told the directory about a topic.
+// joinState is what the batches so far have told the directory about a topic or a member.
 type joinState int
 
 const (
@@ -74,7 +74,8 @@ func (p *PendingJoin) finish(err error) *PendingJoin {
 }
 
 // Join subscribes the socket to a topic, and waits until every later push to the topic finds the
-// socket. In an outage it follows the rule of [Registration.MayServe].
+// socket. Under a [MemberRule] it also waits until the user is a member. In an outage it follows
+// the rule of [Registration.MayServe].
 //
 // The error is [ErrClosed], [ErrLeft], an [*Error] for an invalid or refused topic, or that of the
 // context. After the last one the join goes on.
@@ -151,22 +152,23 @@ func (reg *Registration) subscribe(name string) *membership {
 	reg.memberships[name] = m
 	t.members[m] = struct{}{}
 	r.membersChanged(t)
+	m.followRules()
 	return m
 }
 
 // settleJoin is the waiter of a join.
 func (m *membership) settleJoin() bool {
 	reg := m.registration
-	isConfirmed := m.topic.state == joinConfirmed
 	if m.err != nil {
 		return true
 	}
-	if !(isConfirmed || reg.registry.session.isOutage) || !reg.beginServing() {
+	if !(m.isConfirmed() || reg.registry.session.isOutage) || !reg.beginServing() {
 		return false
 	}
 
 	m.isActive = true
-	m.isEarly = !isConfirmed
+	m.isEarly = m.topic.state != joinConfirmed
+	m.followRules()
 	m.join.finish(nil)
 	return true
 }
@@ -182,6 +184,7 @@ func (m *membership) end(cause error) {
 	if m.join != nil {
 		m.join.finish(cause)
 	}
+	m.followRules()
 	m.registration.registry.membersChanged(m.topic)
 }
 
@@ -199,12 +202,7 @@ func (r *Registry) membersChanged(t *topic) {
 // cancel each other.
 func (r *Registry) reconcile(t *topic) {
 	needsOperation := (len(t.members) > 0) == (t.state == notJoined)
-	if needsOperation && t.unsent == nil {
-		t.unsent = r.session.unsent.PushBack(t)
-	} else if !needsOperation && t.unsent != nil {
-		r.session.unsent.Remove(t.unsent)
-		t.unsent = nil
-	}
+	t.unsent = r.session.queueIf(needsOperation, t, t.unsent)
 
 	if len(t.members) == 0 && t.state == notJoined {
 		delete(r.topics.byName, t.name)

@@ -24,13 +24,15 @@ const (
 type WatchOptions struct {
 	// After is the mark or the revision after which the watch starts: now by default.
 	After string
-	// Types limits the watch to these types. An empty list means every type.
+	// Types limits the watch to these types. An empty list means all but those of member rules.
 	Types []EventType
 	// User limits the watch to one user, and Prefix to the users whose ID starts with this text.
 	User   string
 	Prefix string
 	// OfflineAfter is the grace period for EventUserOffline, up to 5 minutes.
 	OfflineAfter time.Duration
+	// Topic limits the watch to the topics with this name or pattern.
+	Topic string
 }
 
 // Watch has the changes of the cluster, each once and in order. One goroutine at a time calls Next;
@@ -83,7 +85,13 @@ func (s *Service) firstMark(ctx context.Context, options WatchOptions) (string, 
 		return options.After, nil
 	}
 
-	// The lookup names a user that a key with patterns may see.
+	// The lookup names a topic or a user that a key with patterns may see.
+	if options.Topic != "" && options.User == "" && options.Prefix == "" {
+		topic := strings.Join(parsePattern(options.Topic), "-")
+		state, err := s.WithConsistency(Consistency{}).Topic(ctx, topic)
+		return fmt.Sprint(state.Revision), err
+	}
+
 	user := orDefault(options.User, orDefault(options.Prefix, "-"))
 	state, err := s.WithConsistency(Consistency{}).User(ctx, user)
 	return fmt.Sprint(state.Revision), err
@@ -104,6 +112,9 @@ func (o WatchOptions) filters() url.Values {
 	}
 	if o.Prefix != "" {
 		filters.Set("prefix", o.Prefix)
+	}
+	if o.Topic != "" {
+		filters.Set("topic", o.Topic)
 	}
 	if o.OfflineAfter != 0 {
 		filters.Set("offline_after_ms", fmt.Sprint(millis(o.OfflineAfter)))

@@ -24,6 +24,13 @@ const (
 	EventGatewayUndrained EventType = "gateway.undrained"
 	EventTopicJoined      EventType = "topic.joined"
 	EventTopicLeft        EventType = "topic.left"
+
+	// A watch has the events of a [MemberRule] only if WatchOptions.Types names them.
+	EventMemberJoined  EventType = "member.joined"
+	EventMemberLeft    EventType = "member.left"
+	EventTopicOccupied EventType = "topic.occupied"
+	EventTopicVacated  EventType = "topic.vacated"
+
 	// EventCompacted is a gap: the changes up to OldestRevision are no longer retained, so read the
 	// current state. It passes every filter.
 	EventCompacted EventType = "compacted"

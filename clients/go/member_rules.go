@@ -1,0 +1,158 @@
+// Rules that name the topics whose members the directory tracks, and the lists of members.
+
+package switchboard
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// NoGrace is the Grace of a [MemberRule] under which a member leaves at once.
+const NoGrace time.Duration = -1
+
+// reportsWait is the time for which the cluster waits for the members under a new rule.
+const reportsWait = 3 * time.Second
+
+// MemberRule has at least one pattern of topics.
+type MemberRule struct {
+	Name   string   `json:"name,omitempty"`
+	Topics []string `json:"topics,omitempty"`
+	// Grace is the time for which a user stays a member without a subscribed connection: [NoGrace],
+	// or up to 5 minutes. Zero selects the default of 1.5 s.
+	Grace time.Duration `json:"-"`
+}
+
+// memberRuleBody is a rule as the API spells it.
+type memberRuleBody struct {
+	MemberRule
+	GraceMs int64 `json:"grace_ms"`
+}
+
+func (b memberRuleBody) rule() MemberRule {
+	b.Grace = orDefault(fromMillis(b.GraceMs), NoGrace)
+	return b.MemberRule
+}
+
+// TopicUsers are the members of a topic.
+type TopicUsers struct {
+	Topic string   `json:"topic"`
+	Users []string `json:"users"`
+	// Complete is false if the processes in Unknown may have further members.
+	Complete bool     `json:"complete"`
+	Unknown  []string `json:"unknown"`
+	// Revision is the position after which a watch continues the list.
+	Revision uint64 `json:"revision"`
+}
+
+// UserTopics are the topics of a user.
+type UserTopics struct {
+	Topics []UserTopic `json:"topics"`
+	// Complete is false if the user may have further topics, as on the processes in Unknown.
+	Complete bool     `json:"complete"`
+	Unknown  []string `json:"unknown"`
+	Revision uint64   `json:"revision"`
+}
+
+// UserTopic is one topic of a user.
+type UserTopic struct {
+	Topic string `json:"topic"`
+	// Connections is the number of the user's subscribed connections, and 0 during a grace period.
+	Connections int `json:"connections"`
+	// Member says that the directory has the user as a member, under a [MemberRule].
+	Member bool `json:"member"`
+}
+
+// SetMemberRule replaces the whole rule with this name, and returns it with its grace period.
+func (s *Service) SetMemberRule(ctx context.Context, rule MemberRule) (MemberRule, error) {
+	if failure := checkName("Name", rule.Name, nameBytesMax); failure != nil {
+		return MemberRule{}, failure
+	}
+
+	body := map[string]any{"topics": append([]string{}, rule.Topics...)}
+	switch {
+	case rule.Grace == NoGrace:
+		body["grace_ms"] = 0
+	case rule.Grace < 0:
+		return MemberRule{}, errorf(CodeBadRequest, "Grace: %v is negative", rule.Grace)
+	case rule.Grace > 0:
+		body["grace_ms"] = millis(rule.Grace)
+	}
+
+	var answer memberRuleBody
+	r := request{method: http.MethodPut, path: "/v1/member-rules/" + segment(rule.Name), body: mustMarshal(body)}
+	if err := s.change(ctx, r, reportsWait, &answer); err != nil {
+		return MemberRule{}, err
+	}
+	return answer.rule(), nil
+}
+
+// DeleteMemberRule deletes a rule, and reports whether there was one with this name.
+func (s *Service) DeleteMemberRule(ctx context.Context, name string) (existed bool, err error) {
+	if failure := checkName("name", name, nameBytesMax); failure != nil {
+		return false, failure
+	}
+	return s.remove(ctx, "/v1/member-rules/"+segment(name))
+}
+
+// MemberRules lists the rules in the order of their names.
+func (s *Service) MemberRules(ctx context.Context) (rules []MemberRule, _ error) {
+	var list struct{ Rules []memberRuleBody }
+	if err := s.lookUp(ctx, request{path: "/v1/member-rules" + s.query(url.Values{})}, &list); err != nil {
+		return nil, err
+	}
+
+	for _, body := range list.Rules {
+		rules = append(rules, body.rule())
+	}
+	return rules, nil
+}
+
+// TopicUsers lists all members of a topic, always linearizably. Each page of 1,000 has its own
+// deadline. The error has the code conflict if no member rule covers the topic.
+func (s *Service) TopicUsers(ctx context.Context, topic string) (TopicUsers, error) {
+	if failure := ToTopic(topic).check(); failure != nil {
+		return TopicUsers{}, failure
+	}
+
+	all := TopicUsers{Topic: topic, Complete: true}
+	parameters := url.Values{"limit": {itemsPerPage}}
+	for {
+		var page struct {
+			TopicUsers
+			NextCursor string `json:"next_cursor"`
+		}
+		r := request{path: ToTopic(topic).path() + "/users?" + parameters.Encode()}
+		if err := s.lookUp(ctx, r, &page); err != nil {
+			return TopicUsers{}, err
+		}
+
+		all.Users = append(all.Users, page.Users...)
+		all.Complete = all.Complete && page.Complete
+		all.Unknown = appendNew(all.Unknown, page.Unknown)
+		all.Revision = page.Revision
+
+		if page.NextCursor == "" {
+			return all, nil
+		}
+		parameters.Set("cursor", page.NextCursor)
+	}
+}
+
+// UserTopics lists the subscriptions and memberships of a user.
+func (s *Service) UserTopics(ctx context.Context, user string) (UserTopics, error) {
+	if failure := ToUser(user).check(); failure != nil {
+		return UserTopics{}, failure
+	}
+
+	// In an app without member rules, the response has no field complete.
+	all := UserTopics{Complete: true}
+	r := request{path: ToUser(user).path() + "/topics" + s.query(url.Values{})}
+	if err := s.lookUp(ctx, r, &all); err != nil {
+		return UserTopics{}, err
+	}
+
+	all.Complete = all.Complete && len(all.Unknown) == 0
+	return all, nil
+}
