@@ -11,7 +11,7 @@ public final class Tests {
     private static final List<Class<? extends Fixture>> CLASSES =
             List.of(ServiceTests.class, TokenTests.class, RegistryTests.class, TopicTests.class, OutageTests.class,
                     AccessTests.class, ControlTests.class, WatchTests.class, SecurityTests.class, NameTests.class,
-                    ExampleTests.class);
+                    MemberTests.class, ExampleTests.class);
 
     private Tests() { }
 

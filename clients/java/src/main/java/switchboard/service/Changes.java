@@ -32,7 +32,7 @@ final class Changes {
         }
     }
 
-    /** Changes in no batch yet, by the serial or the topic that they concern. */
+    /** Changes in no batch yet, by the serial, topic or membership that they concern. */
     private final Map<Object, Change> unsent = new LinkedHashMap<>();
     /** Changes that may have left. The first {@code batchSize} are the current batch. */
     private final List<Change> taken = new ArrayList<>();

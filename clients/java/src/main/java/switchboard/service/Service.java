@@ -24,6 +24,9 @@ public final class Service implements Sender, AutoCloseable {
     /** Members of a topic, or bans, in one request. */
     private static final String PAGE = "1000";
 
+    /** Time for which the cluster waits for the members under a new rule. */
+    private static final long REPORTS_MS = 3000;
+
     /** Outcomes of a user in a list that have a report. */
     private static final Set<String> SENT = Set.of("delivered", "partial", "failed", "accepted");
 
@@ -175,7 +178,12 @@ public final class Service implements Sender, AutoCloseable {
         if (options.mark() != null) {
             return CompletableFuture.completedFuture(new Watch(cluster, options));
         }
-        return user(options.visibleUser()).thenApply(user -> new Watch(cluster, options.after(user.revision())));
+
+        String topic = options.visibleTopic();
+        CompletableFuture<Long> now = topic == null
+                ? user(options.visibleUser()).thenApply(User::revision)
+                : topic(topic).thenApply(Topic::revision);
+        return now.thenApply(revision -> new Watch(cluster, options.after(revision)));
     }
 
     /** Subscribes the current connections of a user to at most 256 topics. */
@@ -264,6 +272,36 @@ public final class Service implements Sender, AutoCloseable {
                 body -> Json.list(Json.required(body, "rules"), MessageRule::of));
     }
 
+    /** Replaces the whole rule with this name, and returns the rule with its grace period. */
+    public CompletableFuture<MemberRule> setMemberRule(MemberRule rule) {
+        return change("PUT", "/v1/member-rules/" + Names.segment(rule.name()), rule.body(), REPORTS_MS, MemberRule::of);
+    }
+
+    /** Deletes a member rule. The result is false if there was none with this name. */
+    public CompletableFuture<Boolean> deleteMemberRule(String name) {
+        return remove("/v1/member-rules/" + Names.segment(name));
+    }
+
+    /** Lists the member rules in the order of their names. */
+    public CompletableFuture<List<MemberRule>> memberRules() {
+        return read("/v1/member-rules" + freshness.query(), null,
+                body -> Json.list(Json.required(body, "rules"), MemberRule::of));
+    }
+
+    /**
+     * Lists all members of a topic, always linearizably. Each page of 1,000 has its own deadline.
+     * The future fails with {@code conflict} if no member rule covers the topic.
+     */
+    public CompletableFuture<TopicUsers> topicUsers(String topic) {
+        String path = "/v1/topics/" + Names.segment(topic) + "/users";
+        return topicUsers(path, Freshness.DEFAULT.with("limit", PAGE), new ArrayList<>());
+    }
+
+    /** Lists the subscriptions and memberships of a user. */
+    public CompletableFuture<UserTopics> userTopics(String user) {
+        return read("/v1/users/" + Names.segment(user) + "/topics" + freshness.query(), null, UserTopics::of);
+    }
+
     /** Ends all open requests and watches, also those of the views of this service. */
     @Override
     public void close() {
@@ -281,6 +319,17 @@ public final class Service implements Sender, AutoCloseable {
             return cursor == null
                     ? CompletableFuture.completedFuture(new Topic.Members(List.copyOf(members), List.copyOf(unknown)))
                     : members(path, query.with("cursor", cursor), members, unknown);
+        });
+    }
+
+    private CompletableFuture<TopicUsers> topicUsers(String path, Freshness query, List<TopicUsers> pages) {
+        return read(path + query.query(), null, page -> page).thenCompose(page -> {
+            pages.add(TopicUsers.of(page));
+
+            String cursor = Json.text(page, "next_cursor");
+            return cursor == null
+                    ? CompletableFuture.completedFuture(TopicUsers.merged(pages))
+                    : topicUsers(path, query.with("cursor", cursor), pages);
         });
     }
 

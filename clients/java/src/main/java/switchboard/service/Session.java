@@ -75,10 +75,11 @@ final class Session implements Carriers.Owner {
         }
 
         reactor = new Reactor(log);
-        sockets = new Sockets(reactor, log, changes, this::forget);
+        sockets = new Sockets(reactor, log, changes, this::granted, this::forget);
         // A key can select an app, so only the cluster knows whether the lower limit applies.
         boolean mayHaveApp = settings.app != null || settings.key != null;
-        topics = new Topics(sockets, changes, log, mayHaveApp ? Names.APP_TOPIC_BYTES_MAX : Names.NAME_BYTES_MAX);
+        int topicBytesMax = mayHaveApp ? Names.APP_TOPIC_BYTES_MAX : Names.NAME_BYTES_MAX;
+        topics = new Topics(reactor, sockets, changes, log, topicBytesMax);
         carriers = new Carriers(reactor, log, cluster, Description.of(settings.application), leaseMs, this);
         outbox = new Outbox(reactor, log, carriers::current);
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
@@ -145,15 +146,30 @@ final class Session implements Carriers.Owner {
         health.lost("no gateway takes the session: " + causes);
     }
 
+    private void granted(Registration socket) {
+        topics.memberships.followRules(socket);
+    }
+
     private void forget(Registration socket) {
         topics.leaveAll(socket);
         calls.disconnect(socket);
     }
 
     @Override
+    public boolean mayAttach(SessionStream stream) {
+        return !topics.memberships.outgrows(stream) || !sockets.hasLease();
+    }
+
+    @Override
+    public boolean mayAdopt(SessionStream stream, JsonNode response) {
+        return !topics.memberships.outgrows(stream) || !response.path("session").asText().equals(sockets.session());
+    }
+
+    @Override
     public ObjectNode attachment(SessionStream stream) {
         ObjectNode body = identity.deepCopy().put("attachment", ++attachments);
-        if (sockets.session() != null) {
+        // Without the ID, a new session replaces the one whose members could never leave.
+        if (sockets.session() != null && !topics.memberships.outgrows(stream)) {
             body.put("session", sockets.session());
         }
 
@@ -171,7 +187,7 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public void attached(JsonNode response, long sentAt) {
+    public void attached(SessionStream stream, JsonNode response, long sentAt) {
         if (sockets.session() != null) {
             reconnects++;
         }
@@ -179,6 +195,8 @@ final class Session implements Carriers.Owner {
         String id = response.path("session").asText();
         if (!id.equals(sockets.session())) {
             restart(id);
+        } else if (stream.version() < Memberships.STREAM_VERSION) {
+            topics.memberships.forget();
         }
         renewed(response, sentAt);
         ready.complete(null);
@@ -224,6 +242,9 @@ final class Session implements Carriers.Owner {
         List<Long> pending = sockets.pending();
         ArrayNode serials = body.putArray("pending");
         pending.forEach(serials::add);
+        if (topics.memberships.needsRules()) {
+            body.put("member_rules", true);
+        }
 
         long sentAt = Threads.now();
         syncing = stream;
@@ -263,6 +284,7 @@ final class Session implements Carriers.Owner {
     private void renewed(JsonNode response, long sentAt) {
         renewedAt = sentAt;
         sockets.answered();
+        topics.memberships.noteRules(response.path("member_rules"));
         revision = response.path("revision").asLong(revision);
         response.path("requests").forEach(sockets::release);
         extendLease(sentAt + response.path("serve_ms").asLong());
@@ -283,7 +305,8 @@ final class Session implements Carriers.Owner {
         }
 
         outbox.flush();
-        if (changes.isEmpty()) {
+        topics.memberships.advance();
+        if (changes.isEmpty() && !topics.memberships.needsSync()) {
             isIdle = true;
             nextSync.start(sockets.pending().isEmpty() ? renewEveryMs : RETRY_MS, this::sync);
         } else {

@@ -41,6 +41,7 @@ final class Sockets {
     private final Reactor reactor;
     private final Log log;
     private final Changes changes;
+    private final Consumer<Registration> onGranted;
     private final Consumer<Registration> onClosed;
 
     private final Map<Long, Registration> open = new LinkedHashMap<>();
@@ -55,10 +56,12 @@ final class Sockets {
     private volatile String session;
     private volatile long serveUntil = Long.MIN_VALUE;
 
-    Sockets(Reactor reactor, Log log, Changes changes, Consumer<Registration> onClosed) {
+    Sockets(Reactor reactor, Log log, Changes changes, Consumer<Registration> onGranted,
+            Consumer<Registration> onClosed) {
         this.reactor = reactor;
         this.log = log;
         this.changes = changes;
+        this.onGranted = onGranted;
         this.onClosed = onClosed;
     }
 
@@ -165,6 +168,7 @@ final class Sockets {
             socket.since = revision.asLong();
             socket.isServed = true;
             socket.isGranted = true;
+            onGranted.accept(socket);
         }
     }
 

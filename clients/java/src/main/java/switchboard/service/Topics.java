@@ -19,7 +19,7 @@ final class Topics {
         /** Whether the application has asked for it, and not only a service. */
         boolean isJoined;
         /** Whether somebody has been told that it holds. */
-        private boolean isAnnounced;
+        boolean isAnnounced;
         private SwitchboardException refusal;
     }
 
@@ -27,6 +27,8 @@ final class Topics {
         private final NavigableMap<Long, Registration> bySerial = new TreeMap<>();
         private long version;
     }
+
+    final Memberships memberships;
 
     private final Sockets sockets;
     private final Changes changes;
@@ -40,11 +42,12 @@ final class Topics {
     private long version;
     private boolean hasWarnedOfPattern;
 
-    Topics(Sockets sockets, Changes changes, Log log, int bytesMax) {
+    Topics(Reactor reactor, Sockets sockets, Changes changes, Log log, int bytesMax) {
         this.sockets = sockets;
         this.changes = changes;
         this.log = log;
         this.bytesMax = bytesMax;
+        this.memberships = new Memberships(reactor, sockets, changes, log, this::refuse);
     }
 
     /** Subscribes a socket for the application, which the outage rule applies to. */
@@ -80,6 +83,7 @@ final class Topics {
             if (members.bySerial.size() == 1) {
                 announce(topic);
             }
+            memberships.followRules(socket, topic, subscription);
             changed(topic, members);
         }
         return subscription;
@@ -96,13 +100,15 @@ final class Topics {
                 return future.complete(false);
             }
 
-            boolean isFound = confirmed.contains(topic) && socket.isGranted;
+            boolean isFound = confirmed.contains(topic) && socket.isGranted
+                    && (subscription.isAnnounced || memberships.allows(socket, topic));
             boolean holds = (isFound || yieldsToOutage && sockets.isOutage()) && sockets.admits(socket);
             if (!holds) {
                 return false;
             }
 
             subscription.isAnnounced = true;
+            memberships.followRules(socket, topic, subscription);
             return future.complete(true);
         });
     }
@@ -119,9 +125,11 @@ final class Topics {
     }
 
     private boolean remove(Registration socket, String topic) {
-        if (socket.subscriptions.remove(topic) == null) {
+        Subscription subscription = socket.subscriptions.remove(topic);
+        if (subscription == null) {
             return false;
         }
+        memberships.followRules(socket, topic, subscription);
 
         Members members = topics.get(topic);
         members.bySerial.remove(socket.serial);
@@ -138,6 +146,7 @@ final class Topics {
     /** Joins all topics in a new session. */
     void restart() {
         confirmed.clear();
+        memberships.forget();
         topics.keySet().forEach(this::announce);
     }
 
@@ -161,20 +170,22 @@ final class Topics {
     }
 
     private void refuse(String topic, SwitchboardException error) {
-        String message = "the cluster refuses the topic " + topic + ": " + error.getMessage();
-        log.event("topic", message);
-
-        for (Registration socket : List.copyOf(members(topic).values())) {
-            Subscription subscription = socket.subscriptions.get(topic);
-            subscription.refusal = error.reworded(error.code(), message);
-            remove(socket, topic);
-            if (subscription.isAnnounced) {
-                sockets.tell(socket, () -> socket.client.subscriptionsChanged(List.of(topic), false));
-            }
-        }
+        List.copyOf(members(topic).values()).forEach(socket -> refuse(socket, topic, error));
 
         // The directory has nothing to leave, and the next member has to ask again.
         changes.drop(topic);
+    }
+
+    private void refuse(Registration socket, String topic, SwitchboardException error) {
+        String message = "the cluster refuses the topic " + topic + ": " + error.getMessage();
+        log.event("topic", message);
+
+        Subscription subscription = socket.subscriptions.get(topic);
+        subscription.refusal = error.reworded(error.code(), message);
+        remove(socket, topic);
+        if (subscription.isAnnounced) {
+            sockets.tell(socket, () -> socket.client.subscriptionsChanged(List.of(topic), false));
+        }
     }
 
     private static ObjectNode operation(String name, String topic) {

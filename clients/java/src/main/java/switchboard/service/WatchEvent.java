@@ -14,6 +14,18 @@ import java.time.Instant;
 public record WatchEvent(String type, String mark, long revision, long n, Instant at, String user, String connection,
         String gateway, long epoch, long granted, String device, String reason, String topic, JsonNode meta,
         long metaVersion, long oldestRevision) {
+    /** Type for a new member of a topic with a {@link MemberRule}. */
+    public static final String MEMBER_JOINED = "member.joined";
+
+    /** Type for the departure of a member. */
+    public static final String MEMBER_LEFT = "member.left";
+
+    /** Type for a topic that gets its first member. */
+    public static final String TOPIC_OCCUPIED = "topic.occupied";
+
+    /** Type for a topic that has lost its last member. */
+    public static final String TOPIC_VACATED = "topic.vacated";
+
     private static final String COMPACTED = "compacted";
 
     /** Whether changes are missing, so that you have to read the current state again. */

@@ -31,7 +31,7 @@ public final class WatchOptions {
         return after(Long.toString(revision));
     }
 
-    /** Only events of these types, such as {@code user.online}. None means all. */
+    /** Only these types, such as {@code user.online}. None means all but those of member rules. */
     public WatchOptions types(String... types) {
         return with("types", String.join(",", types));
     }
@@ -44,6 +44,11 @@ public final class WatchOptions {
     /** Only events of users whose ID starts with this text. */
     public WatchOptions prefix(String prefix) {
         return with("prefix", Objects.requireNonNull(prefix, "prefix"));
+    }
+
+    /** Only events of the topics with this name or pattern. */
+    public WatchOptions topic(String pattern) {
+        return with("topic", Objects.requireNonNull(pattern, "pattern"));
     }
 
     /** Grace period for {@code user.offline}, up to 5 minutes. */
@@ -59,6 +64,13 @@ public final class WatchOptions {
     /** Name of a user that a key with patterns may look up, if it may have this watch. */
     String visibleUser() {
         return parameters.getOrDefault("user", parameters.getOrDefault("prefix", "-"));
+    }
+
+    /** The same for a watch that is limited only to topics, and otherwise null. */
+    String visibleTopic() {
+        String pattern = parameters.get("topic");
+        boolean hasUsers = parameters.containsKey("user") || parameters.containsKey("prefix");
+        return pattern == null || hasUsers ? null : String.join("-", TopicPattern.of(pattern).parts());
     }
 
     String query() {
