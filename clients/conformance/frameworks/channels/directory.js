@@ -54,3 +54,31 @@ export async function evictions(fleet) {
   const banned = await stage.open(0, { user });
   assert.deepEqual([banned.channel, banned.closed], ['', close(4004, 'forbidden')]);
 }
+
+/** @type {Check} */
+export async function memberRules(fleet) {
+  const { service } = fleet;
+  const stage = new Stage(fleet);
+  const group = fleet.name('group');
+  const alice = fleet.name('alice');
+  const bob = fleet.name('bob');
+  const listed = async () => {
+    const { users, complete } = await service.get(`/v1/topics/${group}/users`);
+    return complete ? users : 'incomplete';
+  };
+
+  const early = await stage.open(0, { groups: [group], user: alice });
+  const late = await stage.open(1, { user: bob, kind: 'blocking' });
+  const guest = await stage.open(2, { groups: [group] });
+  await service.request('PUT', '/v1/member-rules/groups', { topics: [group], grace_ms: 0 });
+  fleet.defer(() => service.request('DELETE', '/v1/member-rules/groups', undefined, 404));
+  await becomes('the users under a late rule', listed, [alice]);
+
+  await guest.perform('group_add', group, late.channel);
+  assert.deepEqual(await listed(), [alice, bob]);
+
+  await guest.perform('group_discard', group, early.channel);
+  await becomes('the users after a discard', listed, [bob]);
+  await stage.close(late);
+  await becomes('the users after the end of a consumer', listed, []);
+}

@@ -1,7 +1,7 @@
 /** Django Channels 4 on our layer and on the `RedisChannelLayer` of channels_redis. */
 import { python } from '../engine/commands.js';
 import { connect } from './client.js';
-import { evictions, users } from './directory.js';
+import { evictions, memberRules, users } from './directory.js';
 import { random } from './random.js';
 import * as scripts from './scripts.js';
 
@@ -24,9 +24,9 @@ export default {
     'late-worker': scripts.lateWorker,
     emitter: scripts.emitter,
   },
-  unreleased: ['late-worker'],
+  unreleased: ['late-worker', 'member-rules'],
   random,
-  checks: { users, evictions },
+  checks: { users, evictions, 'member-rules': memberRules },
   connect,
   faultRooms: ['group'],
 };

@@ -1,5 +1,6 @@
 /** python-socketio and Flask-SocketIO on our managers and on those for Redis. */
 import { python } from '../engine/commands.js';
+import { memberRules } from './member-rules.js';
 import { members, membersOfAbsent } from './members.js';
 import { connect } from './peer.js';
 import { random } from './random.js';
@@ -28,9 +29,9 @@ export default {
     races,
     job,
   },
-  unreleased: ['sid-rooms'],
+  unreleased: ['sid-rooms', 'member-rules'],
   random,
-  checks: { members },
+  checks: { members, 'member-rules': memberRules },
   connect,
   faultRooms: ['t:room', 'room'],
   faultVariants: ['mixed', 'targeted'],

@@ -7,8 +7,18 @@ from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, 
 from ._clients import AcknowledgingClient, Client, Message, Publisher, SubscribingClient
 from ._control import Disconnection, Subscription, SubscriptionRefusal
 from ._errors import HandlerError, SwitchboardError
-from ._events import Change, ChangeType, Compacted
+from ._events import (
+    AnyChange,
+    Change,
+    ChangeType,
+    Compacted,
+    MemberChange,
+    MemberChangeType,
+    OccupancyChange,
+    OccupancyChangeType,
+)
 from ._lookups import Connection, Member, Members, Topic, User
+from ._member_rules import MemberRule, TopicUsers, UserTopic, UserTopics
 from ._message_rules import MessageRule
 from ._messages import Messages, StoredMessage
 from ._open_calls import AnsweringClient, IncomingCall
@@ -28,6 +38,7 @@ __all__ = [
     "AcknowledgingClient",
     "AdapterStatus",
     "AnsweringClient",
+    "AnyChange",
     "AsyncService",
     "AsyncWatch",
     "Ban",
@@ -49,10 +60,15 @@ __all__ = [
     "IncomingCall",
     "Logout",
     "Member",
+    "MemberChange",
+    "MemberChangeType",
+    "MemberRule",
     "Members",
     "Message",
     "MessageRule",
     "Messages",
+    "OccupancyChange",
+    "OccupancyChangeType",
     "Offline",
     "Owner",
     "Publisher",
@@ -71,9 +87,12 @@ __all__ = [
     "SwitchboardError",
     "TokenSigner",
     "Topic",
+    "TopicUsers",
     "Unsettled",
     "User",
     "UserId",
+    "UserTopic",
+    "UserTopics",
     "Watch",
     "WebhookVerifier",
     "escape_pattern",

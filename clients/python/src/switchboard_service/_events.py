@@ -1,7 +1,7 @@
 """Events of watches and webhooks."""
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, get_args
 
 from ._encoding import Json, decode
 
@@ -18,6 +18,10 @@ ChangeType = Literal[
     "topic.joined",
     "topic.left",
 ]
+
+MemberChangeType = Literal["member.joined", "member.left"]
+
+OccupancyChangeType = Literal["topic.occupied", "topic.vacated"]
 
 
 @dataclass(frozen=True)
@@ -45,6 +49,42 @@ class Change:
 
 
 @dataclass(frozen=True)
+class _TopicEvent:
+    revision: int
+    n: int
+    """Position in the revision."""
+    at: str
+    """Time in RFC 3339."""
+    mark: str
+    """Position from which a watch continues after this event."""
+    topic: str
+
+
+@dataclass(frozen=True)
+class MemberChange(_TopicEvent):
+    """Arrival or departure of a user in a topic of a member rule."""
+
+    type: MemberChangeType
+    user: str
+
+
+@dataclass(frozen=True)
+class OccupancyChange(_TopicEvent):
+    """Arrival of the first member of a topic, or departure of its last one."""
+
+    type: OccupancyChangeType
+
+
+AnyChange = Change | MemberChange | OccupancyChange
+"""Change for a reader whose `types` name events of member rules."""
+
+_CLASSES: dict[str, type[AnyChange]] = {
+    **dict.fromkeys(get_args(MemberChangeType), MemberChange),
+    **dict.fromkeys(get_args(OccupancyChangeType), OccupancyChange),
+}
+
+
+@dataclass(frozen=True)
 class Compacted:
     """Gap: changes up to `oldest_revision` are no longer retained, so read the current state."""
 
@@ -57,7 +97,9 @@ class Compacted:
         return str(self.oldest_revision)
 
 
-def event_of(body: Json) -> Change | Compacted:
+def event_of(body: Json) -> AnyChange | Compacted:
     if body["type"] == "compacted":
         return Compacted(body["oldest_revision"])
-    return decode(Change, body, mark=body.get("mark") or f"{body['revision']}.{body['n']}")
+
+    kind = _CLASSES.get(body["type"], Change)
+    return decode(kind, body, mark=body.get("mark") or f"{body['revision']}.{body['n']}")

@@ -2,13 +2,18 @@
 
 import asyncio
 import time
+import uuid
 
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
 from ._failover import Call, Round
+from ._memberships import has_member_content
 from ._reporting import cause_of, log
 from ._session import RETRY, Session
 from ._transport import AsyncTransport
+
+BAD_REQUEST = 400
+"""Status with which a process from before member rules refuses them."""
 
 
 class HttpLink:
@@ -16,6 +21,9 @@ class HttpLink:
         self._session = session
         self._transport = transport
         self._identity = identity
+        self._has_met_old_process = False
+        """Whether an address has refused the member rules in this round."""
+        self._needs_new_session = False
 
     async def run(self) -> None:
         """Holds the session until it is closing, and then ends it."""
@@ -30,6 +38,7 @@ class HttpLink:
         session = self._session
         turn = Round(self._transport.cluster)
         renewed_before = session.answered
+        self._has_met_old_process = False
 
         while not turn.is_over and not session.is_closing:
             try:
@@ -47,14 +56,35 @@ class HttpLink:
         # A response without results still renews the lease.
         if session.health.error and session.answered == renewed_before:
             session.health.lose(session.health.error)
+            if self._has_met_old_process:
+                self._give_up_members()
         return False
 
+    def _give_up_members(self) -> None:
+        """Lets the link go on at old processes, which could never end a membership."""
+        if not self._session.memberships.has_sent:
+            self._session.memberships.forget()
+        elif not self._session.may_live():
+            # With the same nonce, the cluster would continue a session that it still has.
+            self._identity["nonce"] = uuid.uuid4().hex
+            self._needs_new_session = True
+
     async def _sync(self, turn: Round) -> None:
-        request = self._session.next_request()
+        request: Json
+        if self._needs_new_session:
+            request = {"session": None, "ops": [], "pending": []}
+        else:
+            request = self._session.next_request()
         body = present({**self._identity, "session": self._session.id, **request})
 
         sent = time.monotonic()
-        answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body), turn)
+        try:
+            answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body), turn)
+        except SwitchboardError as error:
+            self._has_met_old_process |= error.status == BAD_REQUEST and has_member_content(request)
+            raise
+
+        self._needs_new_session = False
         self._session.renew(answer, sent, request)
         self._session.note_recovery()
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, Literal, Required, TypedDict
 
-from ._events import ChangeType
+from ._events import ChangeType, MemberChangeType, OccupancyChangeType
 from ._users import UserId
 
 
@@ -135,15 +135,31 @@ class MessageRuleOptions(CallOptions, total=False):
     """Maximum size of the messages; default 1 MiB."""
 
 
-class WatchOptions(TypedDict, total=False):
+class MemberRuleOptions(CallOptions, total=False):
+    topics: Required[Iterable[str]]
+    """Patterns of the topics."""
+    grace: float
+    """How long a user without a subscribed connection stays a member, up to 300; default 1.5."""
+
+
+class _WatchFilters(TypedDict, total=False):
     after: str | int | None
     """Mark or revision after which the watch starts; default: now."""
-    types: Iterable[ChangeType]
     user: UserId
     prefix: str
     """Only users whose ID starts with this text."""
     offline_after: float
     """Grace period for `user.offline`."""
+    topic: str
+    """Only events of this topic, or of the topics that this pattern matches."""
+
+
+class WatchOptions(_WatchFilters, total=False):
+    types: Iterable[ChangeType]
+
+
+class AnyWatchOptions(_WatchFilters, total=False):
+    types: Iterable[ChangeType | MemberChangeType | OccupancyChangeType]
 
 
 def check(options: Mapping[str, object], kind: Any) -> None:

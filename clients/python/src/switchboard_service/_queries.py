@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import heapq
+import itertools
 from collections import Counter
 
 from ._encoding import Json, encode, present
@@ -77,15 +78,24 @@ async def _subscribe(session: Session, sockets: list[Registration | None], query
     """Subscribes sockets to all of the topics, or to none."""
     topics = list(dict.fromkeys(query["topics"]))
     added = {one: [topic for topic in topics if topic not in one._topics] for one in sockets if one}
+
+    waits = contextlib.ExitStack()
+    for one, topic in itertools.product(added, topics):
+        waits.enter_context(session.memberships.refusable(one, topic))
     rooms = {topic: session.enter(one, topic) for one in added for topic in topics}
 
+    def is_listed(one: Registration) -> bool:
+        return all(session.memberships.is_settled(one, topic) for topic in topics)
+
     def is_settled() -> bool:
-        return all(topic in session.topics.confirmed or not room.members for topic, room in rooms.items())
+        has_topics = all(topic in session.topics.confirmed or not room.members for topic, room in rooms.items())
+        return has_topics and all(map(is_listed, added))
 
     def result(one: Registration | None) -> str:
         if one is None or not session.is_open(one):
             return "gone"
-        return "done" if session.topics.confirmed.issuperset(topics) and one._topics.issuperset(topics) else "refused"
+        has_topics = session.topics.confirmed.issuperset(topics) and one._topics.issuperset(topics)
+        return "done" if has_topics and is_listed(one) else "refused"
 
     try:
         with contextlib.suppress(TimeoutError):
@@ -99,6 +109,7 @@ async def _subscribe(session: Session, sockets: list[Registration | None], query
                     session.leave(one, topic)
             elif new:
                 session.background.tell(one._client, "subscriptions_changed", new, True)
+        waits.close()
 
 
 def _leave(session: Session, sockets: list[Registration | None], query: Json) -> list[str]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from ._clients import Client
@@ -50,6 +51,10 @@ class Registration:
     _served: bool = False
     """Whether the application may have confirmed the connection to its client."""
     _topics: set[str] = field(default_factory=set, repr=False)
+    _rooms: Collection[str] = field(default=(), repr=False)
+    """Rooms of an adapter that member rules count although they are no topics, by topic name."""
+    _internal_topics: Collection[str | None] = field(default=(), repr=False)
+    """Topics by which an adapter finds the socket. No member rule covers them."""
     _overdue_writes: int = field(default=0, repr=False)
     _closing: asyncio.Task[None] | None = field(default=None, repr=False)
     """Call of `close`, if the registry has ended the registration."""
@@ -58,6 +63,13 @@ class Registration:
     def _is_found(self) -> bool:
         """Whether pushes to its confirmed topics reach it."""
         return self._is_guest or self.connection is not None
+
+    def _topics_and_rooms(self) -> list[str]:
+        return [*self._topics, *self._rooms]
+
+    def _has_user_in(self, topic: str) -> bool:
+        is_inside = topic in self._topics or topic in self._rooms
+        return is_inside and not self._is_guest and topic not in self._internal_topics
 
     def _operation(self) -> Json:
         # With `since`, a later session does not take the user from a newer socket.

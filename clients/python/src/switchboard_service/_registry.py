@@ -210,7 +210,8 @@ class Registry:
     async def join(self, registration: Registration, topic: str) -> bool:
         """Subscribes a socket to a topic, and waits until every later push to the topic finds it,
         and `may_serve` is true. Returns False if the socket is closed or leaves first. Raises
-        `ValueError` for an invalid topic, and `SwitchboardError` if the cluster refuses it.
+        `ValueError` for an invalid topic, and `SwitchboardError` if the cluster refuses it. Under a
+        member rule it also waits for the membership, which the cluster refuses beyond its limit.
 
         In an outage it returns like `may_serve`, and the client gets `missed` afterwards."""
         runtime = self._holder(registration)

@@ -1,18 +1,21 @@
 """Blocking client of the HTTP API."""
 
 from collections.abc import Iterable
-from typing import Self, Unpack
+from typing import Self, Unpack, overload
 
-from . import _access, _calls, _control, _lookups, _message_rules, _messages, _pushes, _watch
+from . import _access, _calls, _control, _lookups, _member_rules, _message_rules, _messages, _pushes, _watch
 from ._access import Ban, BanResult, Logout
 from ._calls import CallResult
 from ._control import Disconnection, Subscription
-from ._encoding import Encoder
+from ._encoding import Encoder, Json
+from ._events import AnyChange, Change
 from ._failover import ATTEMPT, Cluster
 from ._lookups import Connection, Members, Topic, User
+from ._member_rules import MemberRule, TopicUsers, UserTopics
 from ._message_rules import MessageRule
 from ._messages import Messages
 from ._options import (
+    AnyWatchOptions,
     BanListOptions,
     BanOptions,
     BatchItem,
@@ -21,6 +24,7 @@ from ._options import (
     ConnectionCallOptions,
     DisconnectOptions,
     LogoutOptions,
+    MemberRuleOptions,
     MessageRuleOptions,
     PushOptions,
     RangeOptions,
@@ -188,7 +192,37 @@ class Service:
         """Lists the message rules in the order of their names."""
         return self._transport.run(_message_rules.read_all(options))
 
-    def watch(self, **options: Unpack[WatchOptions]) -> Watch:
+    def set_member_rule(self, name: str, **options: Unpack[MemberRuleOptions]) -> MemberRule:
+        """Keeps the members of the topics that a rule names. Replaces the rule with this name."""
+        return self._transport.run(_member_rules.put(name, options))
+
+    def delete_member_rule(self, name: str, **options: Unpack[CallOptions]) -> bool:
+        """Deletes a member rule. Returns False if there was none with this name."""
+        return self._transport.run(_member_rules.delete(name, options))
+
+    def member_rules(self, **options: Unpack[ReadOptions]) -> list[MemberRule]:
+        """Lists the member rules in the order of their names."""
+        return self._transport.run(_member_rules.read_all(options))
+
+    def topic_users(self, topic: str, **options: Unpack[CallOptions]) -> TopicUsers:
+        """Lists the members of a topic under a rule. Each page of 1,000 has its own deadline."""
+        pages = list[Json]()
+        cursor = None
+        while cursor := self._transport.run(_member_rules.users_page(topic, cursor, pages, options)):
+            pass
+        return _member_rules.users_of(pages)
+
+    def user_topics(self, user: UserId, **options: Unpack[ReadOptions]) -> UserTopics:
+        """Lists the topics of which a user is a subscriber or a member."""
+        return self._transport.run(_member_rules.user_topics(user, options))
+
+    @overload
+    def watch(self, **options: Unpack[WatchOptions]) -> Watch[Change]: ...
+
+    @overload
+    def watch(self, **options: Unpack[AnyWatchOptions]) -> Watch[AnyChange]: ...
+
+    def watch(self, **options: Unpack[AnyWatchOptions]) -> Watch[AnyChange]:
         """Starts a watch. Without `after`, it has every change after this call returns."""
         after = options.get("after")
         if after is None:

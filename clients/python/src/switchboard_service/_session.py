@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple
 from ._clients import Background, Client
 from ._encoding import Encoder, Json, decode, encode, present
 from ._errors import SwitchboardError, error_of
+from ._memberships import PROBE_PAUSE, Membership, Memberships
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
 from ._reporting import ErrorReporter, log
@@ -31,6 +32,9 @@ OUTAGE = 3.0
 
 CHANGES_MAX = 500
 """Maximum number of changes in one batch. A slow cluster has to apply a batch within 1 s."""
+
+MEMBERSHIPS_MAX = CHANGES_MAX // 2
+"""Share of memberships in a batch. The rest lets sockets register while a new rule is applied."""
 
 BATCH_BYTES = 128 << 10
 """Size at which a batch takes no further change."""
@@ -68,6 +72,7 @@ class Session:
         self.is_closing = False
         self.sockets: dict[int, Registration] = {}
         self.topics = Topics()
+        self.memberships = Memberships(self.topics)
         self.encoder = encoder
         self.calls = OpenCalls(calls_max, encoder)
         self.background = Background()
@@ -111,13 +116,14 @@ class Session:
         if state == "closed":
             return Status(state, dropped_writes=self.dropped_writes)
 
+        unsent = len(self._unsent) + len(self.topics.unsent) + len(self.memberships.unsent)
         return Status(
             state,
             healthy=state == "connected" and time.monotonic() < self._serve_until,
             session=self.id,
             error=None if state == "connected" else self.health.error,
             registrations=sum(not one._is_guest for one in self.sockets.copy().values()),
-            pending_changes=len(self._unsent) + len(self.topics.unsent) + len(self._batch),
+            pending_changes=unsent + len(self._batch),
             queued_writes=self.queued_writes,
             dropped_writes=self.dropped_writes,
         )
@@ -171,14 +177,24 @@ class Session:
 
     def enter(self, registration: Registration, topic: str) -> Room:
         room = self.topics.add(registration, topic)
-        if self.topics.unsent:
+        self.memberships.follow(registration, topic)
+        if self.topics.unsent or self.memberships.unsent:
             self.sync_soon()
         return room
 
     def leave(self, registration: Registration, topic: str) -> None:
         self.topics.remove(registration, topic)
+        self.memberships.follow(registration, topic)
         self._resume_waiters()
-        if self.topics.unsent:
+        if self.topics.unsent or self.memberships.has_work:
+            self.sync_soon()
+
+    def follow_room(self, registration: Registration, topic: str) -> None:
+        """Passes a change of the `_rooms` of a socket on."""
+        self.memberships.follow(registration, topic)
+        if topic not in registration._rooms:
+            self._resume_waiters()
+        if self.memberships.has_work:
             self.sync_soon()
 
     def close(self) -> None:
@@ -237,21 +253,32 @@ class Session:
         if not self.is_open(registration):
             return False
 
-        room = self.enter(registration, topic)
-        return await self.joined(registration, topic, room)
+        with self.memberships.refusable(registration, topic) as subscription:
+            room = self.enter(registration, topic)
+            has_joined = await self.joined(registration, topic, room)
+        if refusal := subscription.refusal:
+            raise SwitchboardError(refusal.code, str(refusal), body=refusal.body)
+        return has_joined
 
-    def is_confirmed(self, registration: Registration, topic: str) -> bool:
-        return topic in self.topics.confirmed and registration._is_found
+    def is_confirmed(self, registration: Registration, topic: str, as_member: bool) -> bool:
+        is_found = topic in self.topics.confirmed and registration._is_found
+        return is_found and (not as_member or self.memberships.is_settled(registration, topic))
+
+    async def listed(self, registration: Registration, topic: str) -> None:
+        """Waits for a membership alone, if a rule asks for one. An outage ends the wait."""
+        await self.until(lambda: self._is_outage or self.memberships.is_settled(registration, topic))
 
     def is_joining(self, topic: str) -> bool:
         """Whether a `join` of the topic would wait."""
         return topic in self.topics.rooms and not (topic in self.topics.confirmed or self._is_outage or self.is_closing)
 
-    async def joined(self, registration: Registration, topic: str, room: Room) -> bool:
-        """Waits for the confirmation of a topic that a socket has entered."""
+    async def joined(self, registration: Registration, topic: str, room: Room, as_member: bool = True) -> bool:
+        """Waits for the confirmation of a topic that a socket has entered, and `as_member` also
+        for its membership."""
 
         def is_found() -> bool:
-            return (self.is_confirmed(registration, topic) or self._is_outage) and self.may_serve(registration)
+            is_confirmed = self.is_confirmed(registration, topic, as_member)
+            return (is_confirmed or self._is_outage) and self.may_serve(registration)
 
         def is_member() -> bool:
             return registration.serial in room.members and self.is_open(registration)
@@ -279,6 +306,7 @@ class Session:
         if not self._batch:
             # In a new session the topics come first, so that `missed` follows the last gap.
             self._batch = self.topics.take(CHANGES_MAX)
+            self._batch += self.memberships.take(min(MEMBERSHIPS_MAX, CHANGES_MAX - len(self._batch)))
             self._batch += self._take_sockets(CHANGES_MAX - len(self._batch))
             if self._batch:
                 self._seq += 1
@@ -288,7 +316,10 @@ class Session:
                 operation["policy"] = "oldest_wins"
 
         pending = list(itertools.islice(self._pending, CHANGES_MAX))
-        return present({"seq": self._seq if self._batch else None, "ops": self._batch, "pending": pending})
+        request = present({"seq": self._seq if self._batch else None, "ops": self._batch, "pending": pending})
+        if self.memberships.rules.is_behind:
+            request["member_rules"] = True
+        return request
 
     def expect_results(self) -> None:
         """Starts the time after which missing results are an outage."""
@@ -309,6 +340,7 @@ class Session:
             self._restart(answer["session"])
         elif request is not None:
             self._apply(answer, request["pending"])
+        self.memberships.adopt(answer.get("member_rules"))
 
         for release in answer["requests"]:
             self.release(release)
@@ -342,8 +374,13 @@ class Session:
 
     async def idle(self) -> None:
         """Waits for the next change, or until the next renewal is due."""
-        if not self._unsent and not self.topics.unsent:
-            await pause(RETRY if self._pending else self._renew_every, unless=self._changed)
+        if self._unsent or self.topics.unsent or self.memberships.has_work:
+            return
+
+        seconds = RETRY if self._pending else self._renew_every
+        if self.memberships.refused:
+            seconds = min(seconds, PROBE_PAUSE)
+        await pause(seconds, unless=self._changed)
 
     def _take_sockets(self, most: int) -> list[Json]:
         operations: list[Json] = []
@@ -387,6 +424,11 @@ class Session:
                     self._settle_topic(operation["topics"][0], result)
                 elif operation["op"] == "register":
                     self._settle_socket(operation["serial"], result)
+                    self.memberships.stop_expecting(operation["serial"])
+                elif operation["op"] == "join_member":
+                    self._settle_membership(Membership(operation["topic"], operation["user"]), result)
+                elif operation["op"] == "members_reported":
+                    self.memberships.confirm_report(operation["version"])
 
         for serial, granted in zip(pending, answer["granted"], strict=True):
             self._settle_socket(serial, {"granted": granted})
@@ -410,6 +452,7 @@ class Session:
             self._unsent = {serial: one._operation() for serial, one in self.sockets.items() if not one._is_guest}
             for registration in self.sockets.values():
                 registration.connection = None
+            self.memberships.restart(self._unsent)
 
         if not self.sockets:
             self._end_outage()
@@ -429,6 +472,7 @@ class Session:
             if registration._served and not registration.connection:
                 self._missed.add(registration)
             registration.connection = f"c{str(self.id).removeprefix('s')}-{serial}"
+            self.memberships.follow_grant(registration)
             registration._served = True
             registration.since = granted
             self._pending.discard(serial)
@@ -442,14 +486,36 @@ class Session:
 
         text = f"the cluster refuses the topic {topic!r}: {error['message']}"
         self.reporter.note("topic", text)
+        subscribers = self.topics.members(topic)
         for registration in self.topics.refuse(topic, SwitchboardError(error["code"], text, body=result)):
             self.background.tell(registration._client, "subscriptions_changed", [topic], False)
+        for registration in subscribers:
+            self.memberships.follow(registration, topic)
+
+    def _settle_membership(self, membership: Membership, result: Json) -> None:
+        if not (error := result.get("error")):
+            self.memberships.confirm(membership)
+            return
+
+        text = f"the cluster refuses a member of the topic {membership.topic!r}: {error['message']}"
+        for registration in self.memberships.refuse(membership, SwitchboardError(error["code"], text, body=result)):
+            self.leave(registration, membership.topic)
+
+        if membership in self.memberships.refused:
+            self.reporter.note("unlisted member", f"{text}; the subscription stays, and lists are incomplete")
+        else:
+            self.reporter.note("member", text)
 
     def _forget(self, registration: Registration) -> None:
         self._pending.discard(registration.serial)
         self._missed.discard(registration)
-        for topic in list(registration._topics):
+        self.memberships.stop_expecting(registration.serial)
+
+        topics = registration._topics_and_rooms()
+        registration._rooms = ()
+        for topic in topics:
             self.topics.remove(registration, topic)
+            self.memberships.follow(registration, topic)
 
         self._resume_waiters()
         if not registration._is_guest or self.topics.unsent:

@@ -8,6 +8,7 @@ import asyncio
 import itertools
 import random
 import time
+import uuid
 from collections.abc import Callable
 from typing import Any
 
@@ -46,6 +47,9 @@ EAGER_PAUSE_MAX = 0.4
 SOCKET_VERSION = 2
 """First version in which an `attach` can have `kinds`, `socket` and `reattach_ms`."""
 
+MEMBERS_VERSION = 2
+"""First version in which a `sync` can have memberships."""
+
 # Statuses of a `sync` after which its stream renews nothing.
 GONE = 410
 SUPERSEDED = 412
@@ -79,6 +83,8 @@ class StreamLink:
         self._transport = transport
         self._identity = identity
         self._headers = headers
+        self._next_nonce = uuid.uuid4().hex
+        """Nonce that opens a new session even if the cluster still has the current one."""
 
         self._current: Stream | None = None
         self._streams: dict[Stream, None] = {}
@@ -300,6 +306,9 @@ class StreamLink:
         except SwitchboardError as error:
             return error
         finally:
+            if self._session.memberships.is_paused:
+                self._session.memberships.is_paused = False
+                self._session.sync_soon()
             if stream is not self._current:
                 stream.close("the attempt is over")
         return None
@@ -311,15 +320,28 @@ class StreamLink:
             body["socket"] = stream.local_address
         else:
             body.pop("reattach_ms", None)
+
+        if stream.version < MEMBERS_VERSION and self._session.memberships.has_sent:
+            # This carrier could never end the memberships of the session.
+            if self._session.may_live():
+                raise SwitchboardError("unavailable", "the gateway is too old for member rules")
+            body["session"] = None
+            body["nonce"] = self._next_nonce
         return present(body)
 
     async def _attach(self, stream: Stream, seconds: float) -> None:
         request = self._next_attachment(stream)
         sent = time.monotonic()
         refusals = list[SwitchboardError]()
+        lacks_members = stream.version < MEMBERS_VERSION
+        # The former stream must not send the first membership meanwhile.
+        self._session.memberships.is_paused = lacks_members
 
         def settle(response: Response) -> bool:
             if isinstance(response, dict):
+                if lacks_members:
+                    self._session.memberships.forget()
+                self._use_nonce(request["nonce"])
                 self._session.renew(response, sent)
                 self._switch_to(stream)
             elif response:
@@ -333,6 +355,11 @@ class StreamLink:
             if refusals:
                 raise refusals[0]
             raise stream.end or SwitchboardError("unavailable", "no response to attach")
+
+    def _use_nonce(self, nonce: str) -> None:
+        if nonce == self._next_nonce:
+            self._identity["nonce"] = nonce
+            self._next_nonce = uuid.uuid4().hex
 
     def _switch_to(self, stream: Stream) -> None:
         former = self._current

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncGenerator, Generator, Iterator
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Generic, NamedTuple, cast
 
 import httpx
 
@@ -14,29 +14,40 @@ from ._errors import SwitchboardError, is_transient
 from ._events import Change, Compacted, event_of
 from ._failover import Call, Cluster, backoff
 from ._lookups import User, user
-from ._options import WatchOptions, check
+from ._options import AnyWatchOptions, check
 from ._processes import Process, abandon, this_process
 from ._reading import read_json
 from ._transport import AsyncTransport, Transport
 from ._users import optional_user_name
 
+# Python 3.11 has no defaults of type variables, and only type checkers need this one.
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
 
-def start(options: WatchOptions) -> Call[User]:
+    C = TypeVar("C", covariant=True, default=Change)
+else:
+    from typing import TypeVar
+
+    C = TypeVar("C", covariant=True)
+
+
+def start(options: AnyWatchOptions) -> Call[User]:
     """Lookup for the current revision. It names a user that a key with patterns may see."""
     return user(optional_user_name(options.get("user")) or options.get("prefix") or "-", {})
 
 
-class _Position:
+class _Position(Generic[C]):
     """State of a watch across its streams."""
 
-    def __init__(self, cluster: Cluster, mark: str | int, options: WatchOptions) -> None:
-        check(options, WatchOptions)
+    def __init__(self, cluster: Cluster, mark: str | int, options: AnyWatchOptions) -> None:
+        check(options, AnyWatchOptions)
         self._cluster = cluster
         self._mark = str(mark)
         self._filters = {
             "types": ",".join(listed(options.get("types")) or []) or None,
             "user": optional_user_name(options.get("user")),
             "prefix": options.get("prefix"),
+            "topic": options.get("topic"),
             "offline_after_ms": milliseconds(options.get("offline_after")),
         }
         self._rest = b""
@@ -66,7 +77,7 @@ class _Position:
         self._mark = gap.mark
         return gap
 
-    def _events(self, chunk: bytes) -> Iterator[Change | Compacted]:
+    def _events(self, chunk: bytes) -> Iterator[C | Compacted]:
         """Events of the lines that a chunk completes. httpx would also split at U+2028."""
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         for body in map(read_json, filter(None, lines)):
@@ -76,7 +87,7 @@ class _Position:
             else:
                 event = event_of(body)
                 self._mark = event.mark
-                yield event
+                yield cast("C | Compacted", event)
 
     def _pause(self, ended: httpx.Response | Compacted | None) -> float:
         """Pause before the next stream, which begins at another process."""
@@ -88,14 +99,14 @@ class _Position:
         return backoff(self._failures - 1)
 
 
-class Watch(_Position):
+class Watch(_Position[C]):
     """Changes of the cluster, each once and in order. Read them with `for`."""
 
-    def __init__(self, transport: Transport, mark: str | int, options: WatchOptions) -> None:
+    def __init__(self, transport: Transport, mark: str | int, options: AnyWatchOptions) -> None:
         super().__init__(transport.cluster, mark, options)
         self._transport = transport
 
-    def __iter__(self) -> Generator[Change | Compacted, None, None]:
+    def __iter__(self) -> Generator[C | Compacted, None, None]:
         """Raises if the cluster refuses the watch. An outage only delays the next event."""
         while True:
             opened = self._transport.run(self._open())
@@ -107,7 +118,7 @@ class Watch(_Position):
 
             time.sleep(self._pause(opened))
 
-    def _follow(self, stream: httpx.Response) -> Iterator[Change | Compacted]:
+    def _follow(self, stream: httpx.Response) -> Iterator[C | Compacted]:
         """Events of one stream. After a fork, the stream stays with the parent."""
         owner = this_process()
         chunks = stream.iter_bytes()
@@ -121,14 +132,14 @@ class Watch(_Position):
                 abandon(chunks)
 
 
-class AsyncWatch(_Position):
+class AsyncWatch(_Position[C]):
     """Changes of the cluster, each once and in order. Read them with `async for`."""
 
-    def __init__(self, transport: AsyncTransport, mark: str | int, options: WatchOptions) -> None:
+    def __init__(self, transport: AsyncTransport, mark: str | int, options: AnyWatchOptions) -> None:
         super().__init__(transport.cluster, mark, options)
         self._transport = transport
 
-    async def __aiter__(self) -> AsyncGenerator[Change | Compacted, None]:
+    async def __aiter__(self) -> AsyncGenerator[C | Compacted, None]:
         """Raises if the cluster refuses the watch. An outage only delays the next event."""
         while True:
             opened = await self._transport.run(self._open())

@@ -5,10 +5,10 @@ import hmac
 import re
 import time
 from collections.abc import Iterable
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from ._errors import SwitchboardError
-from ._events import Change, Compacted, event_of
+from ._events import AnyChange, Change, Compacted, event_of
 from ._reading import read_json
 
 ENCODED_PREFIX = "whsec_"
@@ -50,6 +50,10 @@ class WebhookVerifier:
 
     def events(self, body: bytes, headers: Headers) -> list[Change | Compacted]:
         """Returns the events of a genuine request to a webhook, or raises as `verify` does."""
+        return cast("list[Change | Compacted]", self.all_events(body, headers))
+
+    def all_events(self, body: bytes, headers: Headers) -> list[AnyChange | Compacted]:
+        """Like `events`, typed for a webhook whose `types` name events of member rules."""
         return [event_of(event) for event in self.verify(body, headers)["events"]]
 
 

@@ -6,7 +6,7 @@ import itertools
 import time
 import uuid
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 from typing import cast
 
@@ -86,6 +86,7 @@ class Relay(Outbox):
         self._runtime = self.registry._start()
         self._runtime.deliveries.on_envelope = self._receive
         self._session = self._runtime.session
+        self.memberships = self._session.memberships
         self._link = cast(StreamLink, self._runtime.link)
 
         self._on_message = on_message
@@ -183,21 +184,34 @@ class Relay(Outbox):
     def replace(self, guest: Registration, registration: Registration) -> None:
         """Passes the topics of a guest on, without a change of the directory."""
         for topic in list(guest._topics):
-            self.enter(registration, topic)
+            self.enter(registration, topic, as_member=False)
         self.unregister(guest)
 
     def serves(self, registration: Registration) -> bool:
         return self._session.serves(registration)
 
-    def enter(self, registration: Registration, topic: str) -> asyncio.Task[bool] | None:
-        """Joins a topic at once. Returns the wait for its confirmation, if that is needed."""
+    def enter(self, registration: Registration, topic: str, as_member: bool = True) -> asyncio.Task[bool] | None:
+        """Joins a topic at once. Returns the wait for its confirmation, if that is needed. With
+        `as_member`, the wait includes a membership that a rule asks for."""
         if not self._session.is_open(registration):
             return None
 
         room = self._session.enter(registration, topic)
-        if self._session.is_confirmed(registration, topic):
+        if self._session.is_confirmed(registration, topic, as_member):
             return None
-        return self._session.background.start(self._joined(registration, topic, room))
+        return self._session.background.start(self._joined(registration, topic, room, as_member))
+
+    def follow_room(self, registration: Registration, rooms: Collection[str], topic: str) -> None:
+        """Notes that one of the rooms of a socket that are no topics has changed."""
+        if self._session.is_open(registration):
+            registration._rooms = rooms
+        self._session.follow_room(registration, topic)
+
+    def listing(self, registration: Registration, topic: str) -> asyncio.Task[None] | None:
+        """Returns the wait for a membership, if that is needed."""
+        if self.memberships.is_settled(registration, topic):
+            return None
+        return self._session.background.start(self._session.listed(registration, topic))
 
     def tell_missed_after_join(self, registration: Registration, topic: str) -> None:
         """Tells a socket of a possible loss, as soon as no further message can miss it."""
@@ -220,9 +234,9 @@ class Relay(Outbox):
     def release(self, topic: str) -> None:
         self.leave(self._process, topic)
 
-    async def _joined(self, registration: Registration, topic: str, room: Room) -> bool:
+    async def _joined(self, registration: Registration, topic: str, room: Room, as_member: bool) -> bool:
         try:
-            return await self._session.joined(registration, topic, room)
+            return await self._session.joined(registration, topic, room, as_member)
         except SwitchboardError as refusal:
             self._losses.add(refusal, 1)
             return False

@@ -240,7 +240,9 @@ class Hooks:
 
         if may_be_foreign_sid:
             await self._publisher.announce_shared(room, namespace, self._current())
-        if self._setup.routes.of_room(namespace, room) and (peer := self._peer(sid, namespace)):
+
+        peer = self._peer(sid, namespace)
+        if peer and (self._setup.routes.of_room(namespace, room) or (self._user and peer.member_topic(room))):
             await peer.gate.joined()
 
     async def _send(self, message: Json) -> None:
@@ -276,6 +278,8 @@ class Hooks:
     def _follow(self, sid: str, namespace: str, room: Any, enters: bool) -> None:
         if (topic := self._setup.routes.of_room(namespace, room)) and (peer := self._peer(sid, namespace)):
             peer.follow(room, topic, enters)
+        if self._user and (peer := self._peer(sid, namespace)):
+            peer.follow_membership(room, enters)
 
     # Replacements of methods of the server
 

@@ -17,6 +17,7 @@ from .._relay import Identity
 from .._relay.outbox import promise
 from .modes import settled
 from .packet_gate import PacketGate, awaited_joins
+from .routes import topic_name
 from .sockets import SID, Socket
 
 if TYPE_CHECKING:
@@ -60,6 +61,8 @@ class Peer:
         self._candidate: Registration | None = None
         self._rooms: dict[str, set[object]] = {}
         """Rooms by topic. The number 1 and the text "1" share one; `None` is the namespace."""
+        self._untargeted: dict[str, set[object]] = {}
+        """The same for the other rooms, from the time when a member rule covers them."""
 
         self._relay.soon(self._begin)
 
@@ -83,6 +86,28 @@ class Peer:
         if join:
             self.gate.begin_join(join)
         self._relay.soon(partial(self._follow, room, topic, join))
+
+    def member_topic(self, room: object) -> str | None:
+        """Topic name of a room that a member rule covers, or has covered with the socket in it."""
+        rules = self._relay.memberships.rules
+        if not (rules.pattern or self._untargeted) or room == self.socket.sid:
+            return None
+
+        topic = topic_name(self.socket.namespace, room)
+        return topic if topic and (rules.covers(topic) or topic in self._untargeted) else None
+
+    def follow_membership(self, room: object, enters: bool) -> None:
+        """Passes a change of the rooms on to the lists of members. It comes after that change, so
+        either this call sees a new rule, or the scan for that rule sees the change."""
+        if not (topic := self.member_topic(room)):
+            return
+
+        join: Future[None] | None = promise() if enters else None
+        if join:
+            # No message depends on a membership, so no packet waits for one.
+            with awaited_joins():
+                self.gate.begin_join(join)
+        self._relay.soon(partial(self._follow_membership, room, topic, join))
 
     def release(self) -> None:
         """Takes the socket out of the directory. Can be repeated."""
@@ -164,27 +189,66 @@ class Peer:
             return
 
         self._candidate = registration = self._relay.register(identity, self)
+        routes = self._state.routes
+        namespace = self.socket.namespace
+        registration._internal_topics = routes.of_namespace(namespace), routes.of_room(namespace, self.socket.sid)
+
         if await self._relay.registry.may_serve(registration):
             self._relay.replace(self._registration, registration)
             self._registration = registration
             self.socket.user = identity["user"]
             self._is_exclusive = identity["policy"] != "multi" and not self.is_released
             self._state.has_exclusives |= self._is_exclusive
+            await self._become_member()
 
-    def _follow(self, room: object, topic: str, join: Future[None] | None) -> None:
+    async def _become_member(self) -> None:
+        """Lists the new user in the rooms that the `connect` handler has entered."""
+        for topic in self._untargeted:
+            self._relay.follow_room(self._registration, self._untargeted, topic)
+
+        for topic in self._registration._topics_and_rooms():
+            if listing := self._relay.listing(self._registration, topic):
+                await listing
+
+    def follow_untargeted(self, room: object, topic: str) -> Registration | None:
+        """Notes whether the socket is in a room. Returns the registration of its user, if any."""
+        self._note_room(self._untargeted, room, topic)
+        if self.socket.user is None:
+            return None
+
+        self._relay.follow_room(self._registration, self._untargeted, topic)
+        return self._registration
+
+    def _follow_membership(self, room: object, topic: str, join: Future[None] | None) -> None:
+        if not self._state.routes.of_room(self.socket.namespace, room):
+            self.follow_untargeted(room, topic)
+
+        if join and (listing := self._relay.listing(self._registration, topic)):
+            listing.add_done_callback(lambda _: self.gate.end_join(join))
+        elif join:
+            self.gate.end_join(join)
+
+    def _note_room(self, by_topic: dict[str, set[object]], room: object, topic: str) -> None:
+        # The entry comes first, so that a thread that leaves meanwhile reports its change.
+        rooms = by_topic.setdefault(topic, set())
+
         # Two threads may report their changes in another order than they have made them.
         is_member = self.socket.sid in self._state.manager.rooms.get(self.socket.namespace, {}).get(room, ())
-        rooms = self._rooms.setdefault(topic, set())
         if is_member:
             rooms.add(room)
         else:
             rooms.discard(room)
 
+        if not rooms:
+            del by_topic[topic]
+
+    def _follow(self, room: object, topic: str, join: Future[None] | None) -> None:
+        self._note_room(self._rooms, room, topic)
+
         confirmation = None
-        if rooms:
-            confirmation = self._relay.enter(self._registration, topic)
+        if topic in self._rooms:
+            confirmation = self._relay.enter(self._registration, topic, as_member=False)
         else:
-            del self._rooms[topic]
             self._relay.leave(self._registration, topic)
 
         if join and confirmation:

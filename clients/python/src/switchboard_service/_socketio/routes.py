@@ -1,10 +1,10 @@
 """Topics of namespaces and of targeted rooms."""
 
-import re
 from collections.abc import Iterable
 from typing import Any
 
 from .._encoding import listed
+from .._patterns import any_of
 from .._relay import RelaySettings, topic_of
 from .._relay.outbox import TOPICS_MAX
 
@@ -13,7 +13,7 @@ class Routes:
     def __init__(self, settings: RelaySettings, targeted: Iterable[str]) -> None:
         self._settings = settings
         self.patterns = listed(targeted) or []
-        self._pattern = re.compile("|".join(map(_expression, self.patterns)), re.DOTALL) if self.patterns else None
+        self._pattern = any_of(pattern.split("*") for pattern in self.patterns)
 
     def only(self, patterns: list[str]) -> "Routes":
         return Routes(self._settings, patterns)
@@ -26,7 +26,7 @@ class Routes:
         if self._pattern is None or not isinstance(room, str | int):
             return None
 
-        name = room if isinstance(room, str) else str(int(room))
+        name = _name_of(room)
         return topic_of(_prefix(namespace) + name) if self._pattern.fullmatch(name) else None
 
     def of_rooms(self, namespace: str, rooms: Any) -> list[str]:
@@ -43,11 +43,14 @@ class Routes:
         return room if self.of_room(namespace, room) == topic else None
 
 
+def topic_name(namespace: str, room: object) -> str | None:
+    """Topic that a room would have if it were targeted."""
+    return topic_of(_prefix(namespace) + _name_of(room)) if isinstance(room, str | int) else None
+
+
 def _prefix(namespace: str) -> str:
     return "" if namespace == "/" else f"{namespace}#"
 
 
-def _expression(pattern: str) -> str:
-    """Regular expression that never backtracks over a `*`, because clients may name rooms."""
-    first, *rest = map(re.escape, pattern.split("*"))
-    return first + "".join(f"(?>.*?{part})" for part in rest[:-1]) + "".join(f".*{part}" for part in rest[-1:])
+def _name_of(room: str | int) -> str:
+    return room if isinstance(room, str) else str(int(room))

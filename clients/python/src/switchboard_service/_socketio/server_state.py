@@ -1,6 +1,7 @@
 """State of a manager in a process that serves clients: its relay, its sockets, and its inbox."""
 
 import asyncio
+import contextlib
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
@@ -9,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from .._memberships import Scan
 from .._relay import Relay, RelaySettings
 from .._relay.losses import INTERVAL
 from .._relay.outbox import promise
@@ -24,7 +26,7 @@ from .modes import Mode, Work, settled
 from .packet_gate import PacketGate, awaited_joins
 from .peers import Peer
 from .questions import Questions
-from .routes import Routes
+from .routes import Routes, topic_name
 from .sockets import Socket
 
 METHODS = frozenset(("emit", "callback", "disconnect", "enter_room", "leave_room", "close_room"))
@@ -58,6 +60,9 @@ class ServerState:
         self.web_server = WebServer()
 
         self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
+        if manager._user:
+            self.relay.memberships.scan_rooms = self._scan_rooms
+
         # The first socket of a namespace would otherwise wait for the directory.
         for namespace in _declared_namespaces(manager.server):
             self.relay.hold(self.routes.of_namespace(namespace))
@@ -174,6 +179,25 @@ class ServerState:
 
         peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
         return [peer.socket for peer in peers if peer and not peer.is_released]
+
+    def _scan_rooms(self) -> Scan:
+        """Finds the sockets in the untargeted rooms that new member rules cover."""
+        # The application may drop the manager between two steps.
+        with contextlib.suppress(ReferenceError):
+            for namespace, rooms in self.manager.rooms.copy().items():
+                for room in rooms.copy():
+                    yield None
+                    yield from self._scan_room(namespace, room)
+
+    def _scan_room(self, namespace: str, room: object) -> Scan:
+        topic = topic_name(namespace, room)
+        if not (topic and self.relay.memberships.rules.covers(topic)) or self.routes.of_room(namespace, room):
+            return
+
+        for sid, _ in self.manager.get_participants(namespace, room):
+            peer = self.find(sid, namespace)
+            registration = peer.follow_untargeted(room, topic) if peer and sid != room else None
+            yield (registration, topic) if registration else None
 
     # Jobs of the inbox
 
