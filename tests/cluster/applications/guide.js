@@ -159,7 +159,7 @@ export function lineOf(shell, pattern) {
  * @param {number | undefined} dev
  * @param {Gateway | undefined} gateway
  */
-function processOf(dev, gateway) {
+export function processOf(dev, gateway) {
   assert(gateway);
   const tasks = readdirSync(`/proc/${dev}/task`);
   const children = tasks.flatMap((task) => childrenOf(`/proc/${dev}/task/${task}`));

@@ -1,5 +1,5 @@
-//! Chat, streamed answer, agents and own servers of `examples/`. A script in this folder runs the
-//! commands of a guide, and then uses the page in Chromium or checks the output.
+//! Applications of `examples/`. A script in this folder runs the commands of a guide, and then uses
+//! the page in Chromium or checks the output.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -22,6 +22,7 @@ static AGENTS: Packages = Packages::of("examples/agents");
 static CHAT: Packages = Packages::of("examples/chat");
 static CHAT_FASTAPI: Packages = Packages::of("examples/chat-fastapi");
 static OWN_SERVERS: Packages = Packages::of("examples/own-servers/node");
+static PRICES: Packages = Packages::of("examples/prices");
 static STREAMING: Packages = Packages::of("examples/streaming");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,6 +52,11 @@ async fn the_agents_start_as_printed_and_run_no_job_twice_through_a_crash_and_an
         json!({ "host": addresses.gateway_ip("gw-1") }),
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_price_feed_starts_as_printed_and_runs_only_while_its_room_has_members() {
+    run_script("prices.js", &PRICES, json!({})).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
