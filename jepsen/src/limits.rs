@@ -103,6 +103,12 @@ impl Limits {
             .map(|(_, value)| *value)
     }
 
+    /// Shrinks a limit to this value.
+    pub fn shrink(&mut self, name: &'static str, value: usize) {
+        self.0.retain(|(of, _)| *of != name);
+        self.0.push((name, value));
+    }
+
     /// Limits without a flag, in the notation of the program.
     pub fn variable(&self) -> String {
         let limits = self.0.iter().filter(|(name, _)| is_of_program(name));

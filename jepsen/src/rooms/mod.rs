@@ -23,7 +23,7 @@ use crate::history::Recorder;
 use reader::Reader;
 use visitor::Visitor;
 
-/// Rooms, each with the grace of its rule in ms. About half of the absences are within a grace.
+/// Rooms, each with the grace of its rule in ms. Some absences end within the grace.
 const ROOMS: [(&str, u32); 3] = [("room:a", 0), ("room:b", 400), (LOBBY, 400)];
 
 /// Room with a lasting member at each gateway. The other rooms are often empty.
@@ -40,6 +40,10 @@ const HOPPERS: [(&str, &str); 8] = [
     ("dan", LOBBY),
     ("eve", LOBBY),
 ];
+
+/// Resume window for the gateways. A detached client stays a member, so with the usual window no
+/// room would become empty.
+pub(crate) const RESUME_WINDOW: Duration = Duration::from_millis(300);
 
 /// Delay of the rules, so that they find subscribers.
 const RULES_AFTER: Duration = Duration::from_millis(500);

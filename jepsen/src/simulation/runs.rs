@@ -10,6 +10,7 @@ use super::course::{self, Plan};
 use super::planted::PlantedBug;
 use crate::age::Age;
 use crate::limits::{Limits, Shrinking, Tolerance};
+use crate::rooms::RESUME_WINDOW;
 
 /// Number of trace lines that are printed with a violation.
 pub(super) const LAST_LINES: usize = 60;
@@ -93,7 +94,10 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         rooms,
         ..
     } = *arguments;
-    let limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
+    let mut limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
+    if rooms {
+        limits.shrink("--resume-window", RESUME_WINDOW.as_millis() as usize);
+    }
     let plan = Plan {
         seed,
         age,

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::definition::{Course, Workload};
 use crate::calls::Targets;
 use crate::run::client::pause;
+use crate::run::cluster::Plan;
 use crate::run::context::Context;
 use crate::{check, rooms};
 
@@ -17,7 +18,7 @@ pub(super) const ROOMS: Workload = Workload {
     name: "rooms",
     about: "users enter and leave rooms, while services list and watch the members",
     proves: &["I18"],
-    plan: |plan| plan.partial_replicas = true,
+    plan,
     course: Course::UnderFaults {
         act: |context| Box::pin(act(context)),
         // The last look needs the sockets of `act`.
@@ -25,6 +26,13 @@ pub(super) const ROOMS: Workload = Workload {
     },
     checkers: &[check::rooms::check],
 };
+
+fn plan(plan: &mut Plan) {
+    plan.partial_replicas = true;
+    let window_ms = rooms::RESUME_WINDOW.as_millis();
+    plan.gateway_flags
+        .push(format!("--resume-window={window_ms}ms"));
+}
 
 async fn act(context: Context) {
     let nodes = &context.addresses.nodes;

@@ -1,14 +1,21 @@
 //! Members of topics (I18) through the faults that move or end memberships.
 
+use switchboard::gateway::Settings;
+
 use super::script::Process::Gateway;
 use super::script::{CLEAN_UP, FAILOVER, PATIENCE, SHARED, SOON, simulate};
+use crate::rooms::RESUME_WINDOW;
 use crate::simulation::cluster::LEASE;
 use crate::simulation::rooms::Rooms;
+
+fn shorten_resumes(settings: &mut Settings) {
+    settings.clients.resume_window = RESUME_WINDOW;
+}
 
 #[test]
 fn rooms_stay_exact_through_a_dead_gateway_a_new_leader_and_a_new_session() {
     simulate(3, [SHARED; 2], |script| {
-        script.start_gateways();
+        script.start_gateways_with(shorten_resumes);
         let rooms = Rooms::start(&mut script.run);
         script.wait(LEASE);
 
@@ -19,7 +26,7 @@ fn rooms_stay_exact_through_a_dead_gateway_a_new_leader_and_a_new_session() {
         let leader = script.leader().unwrap();
         script.kill(leader);
         script.wait(FAILOVER);
-        script.start(Gateway(1), |_| {});
+        script.start(Gateway(1), shorten_resumes);
         script.until_ready(PATIENCE, Gateway(1));
 
         // This gateway loses its session, and keeps its sockets.
