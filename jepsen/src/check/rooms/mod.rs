@@ -4,7 +4,7 @@
 //! | operation | key | content |
 //! |---|---|---|
 //! | `list` | room | a linearizable list of one page |
-//! | `line` | room, or the pattern of all | a line of a watch, and the reader's position before it |
+//! | `line` | room, or the pattern of all | a line of a watch, and the position before it |
 //! | `stay` | room | a list that was read within a confirmed subscription of a user |
 //! | `quiet` | room | the last list, and the users with a subscribed socket |
 //!
