@@ -470,6 +470,7 @@ impl Components {
                 store,
             )),
             refusal_lock: Arc::default(),
+            memberships_max: self.settings.memberships_max,
             format_upgrade: self.format_upgrade(),
             raft: self.raft.clone(),
             proposals: self.proposals.clone(),

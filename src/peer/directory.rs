@@ -13,6 +13,7 @@ use super::apps::AppReplica;
 use super::clusters::{FollowedCluster, ReplacedCluster};
 use super::elected::LeaderTracker;
 use super::keys::KeyRing;
+use super::member_rules::MemberRuleReplica;
 use super::revoked::RevokedTokens;
 use super::rules::RuleReplica;
 use super::trouble::{Cause, Trouble};
@@ -78,6 +79,7 @@ pub struct Directory {
     apps: Arc<AppReplica>,
     access_changes: tokio::sync::watch::Sender<()>,
     rules: Arc<RuleReplica>,
+    member_rules: Arc<MemberRuleReplica>,
 }
 
 /// Open control link, reused for the next request.
@@ -130,6 +132,7 @@ impl Directory {
             apps: Arc::default(),
             access_changes: Default::default(),
             rules: Arc::default(),
+            member_rules: Arc::default(),
         }
     }
 
@@ -151,6 +154,11 @@ impl Directory {
     /// Message rules and their store, as received by watches.
     pub fn rules(&self) -> &RuleReplica {
         &self.rules
+    }
+
+    /// Member rules, as received by watches.
+    pub fn member_rules(&self) -> &MemberRuleReplica {
+        &self.member_rules
     }
 
     /// Keys of services, as received by watches.

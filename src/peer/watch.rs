@@ -252,6 +252,7 @@ impl WatchStream {
                 self.directory.access_changes().send_replace(());
             }
             WatchMessage::Rules(changes) => self.directory.rules().apply(changes),
+            WatchMessage::MemberRules(changes) => self.directory.member_rules().apply(changes),
         }
         None
     }

@@ -22,8 +22,9 @@ use super::peer::{
 };
 use super::store_link::{StoreRequest, StoreResponse};
 use super::watch::{
-    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME,
-    Revocations, RuleChanges, WatchAnswer, WatchRequest,
+    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, MEMBER_RULES_FRAME,
+    MemberRuleChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations, RuleChanges, WatchAnswer,
+    WatchRequest,
 };
 
 /// Implements [`Frame`] for types whose frames are their plain postcard form.
@@ -104,6 +105,8 @@ pub enum WatchMessage {
     Answer(WatchAnswer),
     /// Message rules and their store. Since version 13.
     Rules(RuleChanges),
+    /// Member rules. Since version 15.
+    MemberRules(MemberRuleChanges),
 }
 
 impl From<WatchFrame> for WatchMessage {
@@ -124,6 +127,7 @@ impl Frame for WatchMessage {
             Self::Apps(changes) => to_extend(&(APPS_FRAME, changes), bytes),
             Self::Answer(answer) => to_extend(&(ANSWER_FRAME, answer), bytes),
             Self::Rules(changes) => to_extend(&(RULES_FRAME, changes), bytes),
+            Self::MemberRules(changes) => to_extend(&(MEMBER_RULES_FRAME, changes), bytes),
         }
     }
 
@@ -135,6 +139,7 @@ impl Frame for WatchMessage {
             [APPS_FRAME, changes @ ..] => take_as(Self::Apps, changes),
             [ANSWER_FRAME, answer @ ..] => take_as(Self::Answer, answer),
             [RULES_FRAME, changes @ ..] => take_as(Self::Rules, changes),
+            [MEMBER_RULES_FRAME, changes @ ..] => take_as(Self::MemberRules, changes),
             frame => take_as(Self::Directory, frame),
         }
     }

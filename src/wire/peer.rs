@@ -176,6 +176,23 @@ pub enum Answer {
     Loading(Vec<u64>),
     /// To `ServerEnds`. Since version 15.
     ServerEnds(super::server_ends::ServerEnds),
+    /// To `Memberships`. Since version 15.
+    Memberships(Box<MembershipPage>),
+    /// To `Unreported`: names of gateways, in order. Since version 15.
+    Unreported(Vec<Arc<str>>),
+}
+
+/// Page of the topics that have one user as a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembershipPage {
+    /// Revision of the read.
+    pub revision: Revision,
+    /// Stored names of the topics, in order.
+    pub topics: Vec<Arc<str>>,
+    /// Whether more topics follow.
+    pub more: bool,
+    /// Gateways of the user that have not reported their members, in order.
+    pub unreported: Vec<Arc<str>>,
 }
 
 /// Users with their connections at one revision.

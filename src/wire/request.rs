@@ -6,14 +6,14 @@ use postcard::{Error, Result, take_from_bytes, to_extend};
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
     ApiKey, App, AttachmentCommand, AttachmentId, AuditRecord, Ban, Batch, Disconnect, Drain,
-    Epoch, MessageRule, OpenSession, Reason, Revision, Revocation, Webhook,
+    Epoch, MemberRule, MessageRule, OpenSession, Reason, Revision, Revocation, Webhook,
 };
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
 use super::versions::{
-    APPS, KEPT_STORES, KEYS, LOADING_MEMBERS, REVOKES, SERVER_ENDS, SESSION_STREAMS, STORE_MOVES,
-    STORED_MESSAGES,
+    APPS, KEPT_STORES, KEYS, LOADING_MEMBERS, MEMBER_RULES, REVOKES, SERVER_ENDS, SESSION_STREAMS,
+    STORE_MOVES, STORED_MESSAGES,
 };
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
@@ -24,8 +24,8 @@ const FIRST_VARIANTS: u8 = 17;
 pub const LATER_REQUEST: u8 = 127;
 
 /// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `StoreRestart`,
-/// `Loading` and `ServerEnds`; only the leader answers the others. A new variant goes to the end,
-/// and into [`Self::since`].
+/// `Loading`, `ServerEnds`, `Memberships` and `Unreported`; only the leader answers the others. A
+/// new variant goes to the end, and into [`Self::since`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryRequest {
     /// Opens a session.
@@ -146,6 +146,26 @@ pub enum DirectoryRequest {
     },
     /// Like [`AttachmentCommand::Lose`], for a stream whose key or app has ended. Since version 15.
     LoseUnauthorized(AttachmentId),
+    /// Stores a member rule in place of the one with its name. Answered with `Changed`. Since
+    /// version 15.
+    PutMemberRule(Arc<MemberRule>),
+    /// Removes the member rule with this stored name. Answered with `Changed`; an unknown name is
+    /// refused as `NoMember`. Since version 15.
+    RemoveMemberRule(Arc<str>),
+    /// Lists a page of the topics that have a user as a member, by a linearizable read. Since
+    /// version 15.
+    Memberships {
+        /// Stored name of the user.
+        user: Arc<str>,
+        /// Stored name of the topic after which the page begins.
+        after: Option<Arc<str>>,
+    },
+    /// Lists the gateways that have not reported their members for the current rules, by a
+    /// linearizable read. Since version 15.
+    Unreported {
+        /// App of the rules; `None` for the default app.
+        app: Option<Arc<str>>,
+    },
 }
 
 /// Requested change of a message rule or of the store.
@@ -175,6 +195,10 @@ impl DirectoryRequest {
             Self::Attachment(_) | Self::LoseUnauthorized(_) => SESSION_STREAMS,
             Self::ServerEnds { .. } => SERVER_ENDS,
             Self::Loading | Self::LoadingMembers => LOADING_MEMBERS,
+            Self::PutMemberRule(_)
+            | Self::RemoveMemberRule(_)
+            | Self::Memberships { .. }
+            | Self::Unreported { .. } => MEMBER_RULES,
             _ => 0,
         }
     }
@@ -186,6 +210,12 @@ impl DirectoryRequest {
         match self {
             Self::LoseUnauthorized(id) if version < SERVER_ENDS => {
                 Self::Attachment(AttachmentCommand::Lose(id))
+            }
+            // Such a node leads only a cluster without member rules. A refusal would hit the other
+            // operations of the batch, too.
+            Self::Batch(mut batch) if version < MEMBER_RULES => {
+                batch.strip_members();
+                Self::Batch(batch)
             }
             _ if version >= KEPT_STORES => self,
             Self::Rule(RuleRequest::MoveKeepingStore(node)) => {

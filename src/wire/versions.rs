@@ -82,3 +82,6 @@ pub const SERVER_ENDS: u8 = 15;
 
 /// First version in which a gateway reports its session streams.
 pub const STREAM_REPORTS: u8 = 15;
+
+/// First version with member rules, and with their memberships and reports in batches.
+pub const MEMBER_RULES: u8 = 15;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
-    ApiKey, AppChange, Connection, ConnectionId, Epoch, Revision, Revocation, RuleChange,
+    ApiKey, AppChange, Connection, ConnectionId, Epoch, MemberRuleChange, Revision, Revocation,
+    RuleChange,
 };
 
 use super::peer::{FoundUsers, Who};
@@ -25,6 +26,9 @@ pub const ANSWER_FRAME: u8 = 123;
 
 /// First byte of a frame with [`RuleChanges`] in a watch.
 pub const RULES_FRAME: u8 = 122;
+
+/// First byte of a frame with [`MemberRuleChanges`] in a watch.
+pub const MEMBER_RULES_FRAME: u8 = 121;
 
 /// Users with revoked tokens. A watch starts with all of them, in one or several frames, and
 /// continues with changes. A revocation that is over has the times 0.
@@ -83,6 +87,17 @@ pub struct RuleChanges {
     pub more: bool,
     /// Changes, in any order.
     pub changes: Vec<RuleChange>,
+}
+
+/// Changes of member rules, which a watch sends like [`RuleChanges`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberRuleChanges {
+    /// Whether this is the first frame of a watch.
+    pub anew: bool,
+    /// Whether another frame with the same revision follows.
+    pub more: bool,
+    /// Changes, in order.
+    pub changes: Vec<MemberRuleChange>,
 }
 
 /// Frame from a watcher to its node. Before version 11 a watcher sends only a

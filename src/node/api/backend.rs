@@ -9,7 +9,9 @@ use switchboard_api::{
     Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest,
     TopicsRequest, offline_causes,
 };
-use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
+use switchboard_directory::{
+    ApiKey, Apps, Directory, Epoch, KeyHash, MemberRules, Revision, Session, Topic,
+};
 use switchboard_peer as client;
 use switchboard_push::early_results::OnEarlyResults;
 use switchboard_push::storage::store::MessageStore;
@@ -153,6 +155,10 @@ impl Backend for NodeBackend {
 
     fn apps(&self) -> Apps {
         self.requests.app_secrets.plain_apps().0
+    }
+
+    fn member_rules(&self) -> Arc<MemberRules> {
+        Arc::clone(&self.requests.state.member_rules())
     }
 
     fn access_changes(&self) -> watch::Receiver<()> {

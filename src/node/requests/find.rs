@@ -25,11 +25,17 @@ const CONNECTION_BYTES: usize = 128;
 impl Requests {
     /// Looks up users in a state that covers everything acknowledged before the call.
     pub(crate) async fn find(&self, whom: &[Who]) -> Result<Answer, Failure> {
+        self.confirm_read().await?;
+        find(&self.state.read(), whom).map(Answer::Found)
+    }
+
+    /// Waits until the state covers everything acknowledged before the call.
+    pub(super) async fn confirm_read(&self) -> Result<(), Failure> {
         match Deadline::after(READ_WITHIN)
             .limit(self.raft.read_index())
             .await
         {
-            Ok(Ok(_)) => find(&self.state.read(), whom).map(Answer::Found),
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Failure::NoQuorum),
         }
     }

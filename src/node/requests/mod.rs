@@ -4,6 +4,7 @@ mod attachments;
 mod drains;
 pub(super) mod find;
 pub(super) mod loading;
+mod member_rules;
 pub(super) mod members;
 mod new_names;
 mod reasons;
@@ -78,6 +79,8 @@ pub(super) struct Requests {
     /// Client of the other nodes, including the leader.
     pub(super) others: Directory,
     pub(super) election_max: Duration,
+    /// Maximum memberships of each app, which the leader writes into the log.
+    pub(super) memberships_max: u64,
     pub(super) hello: Arc<Hello>,
     pub(super) format_upgrade: FormatUpgrade,
     pub(super) webhook_secrets: WebhookSecrets,
@@ -120,6 +123,7 @@ impl Requests {
             }
             DirectoryRequest::Batch(mut batch) => {
                 self.upgrade_format_for_takeovers(&batch)?;
+                self.strip_early_members(&mut batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
                 if names.is_some() {
                     reasons::complete_batch(&self.state.read(), &mut batch);
@@ -293,6 +297,12 @@ impl Requests {
                 self.move_store(node, Loss::Never, version).await
             }
             DirectoryRequest::Rule(request) => self.change_rules(request).await,
+            DirectoryRequest::PutMemberRule(rule) => self.put_member_rule(rule).await,
+            DirectoryRequest::RemoveMemberRule(name) => self.remove_member_rule(name).await,
+            DirectoryRequest::Memberships { user, after } => {
+                self.memberships(&user, after.as_deref()).await
+            }
+            DirectoryRequest::Unreported { app } => self.unreported(app.as_deref()).await,
             DirectoryRequest::StoreRestart => Ok(Answer::Store(StoreAnswer::Restart(
                 self.mover.store.planned_stop(),
             ))),

@@ -37,13 +37,14 @@ fn round_trips<T: Frame + Debug + PartialEq>(make: impl Fn(&mut RandomValues) ->
 }
 
 fn watch_message(values: &mut RandomValues) -> WatchMessage {
-    match values.value::<u8>() % 8 {
+    match values.value::<u8>() % 9 {
         1 => WatchMessage::Leader(values.value()),
         2 => WatchMessage::Revocations(values.value()),
         3 => WatchMessage::Keys(values.value()),
         4 => WatchMessage::Apps(values.value()),
         5 => WatchMessage::Answer(values.value()),
         6 => WatchMessage::Rules(values.value()),
+        7 => WatchMessage::MemberRules(values.value()),
         _ => WatchMessage::Directory(values.value()),
     }
 }

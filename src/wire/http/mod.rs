@@ -13,6 +13,7 @@ mod events;
 mod keys;
 mod logout;
 mod lookup;
+mod member_rules;
 mod message_backup;
 mod message_rules;
 mod message_store;
@@ -57,6 +58,7 @@ pub use lookup::{
     ConnectionBody, ConnectionList, HistoryBody, HistoryReport, LastEnd, OfflineCauses, Stats,
     UserBody, UsersBody, UsersQuery,
 };
+pub use member_rules::{MemberRuleBody, MemberRuleInfo, MemberRuleList, TopicUsers};
 pub use message_backup::MessagesRestored;
 pub use message_rules::{
     KEEP_MESSAGES_HEADER, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody,

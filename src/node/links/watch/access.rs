@@ -1,16 +1,17 @@
-//! Revocations, keys, apps and message rules on a watch. The node remembers the copy that the
-//! watcher has, and sends the difference to its own state. The copies share their memory with that
-//! state.
+//! Revocations, keys, apps and rules on a watch. The node remembers the copy that the watcher has,
+//! and sends the difference to its own state. The copies share their memory with that state.
 
 use std::io;
 use std::sync::Arc;
 
 use switchboard_directory::{
-    ApiKey, ApiKeys, Apps, MessageRules, Revision, Revocation, RevokedUsers, scope,
+    ApiKey, ApiKeys, Apps, MemberRules, MessageRules, Revision, Revocation, RevokedUsers, scope,
 };
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::versions::{APPS, KEYS, REVOKES, STORED_MESSAGES};
-use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations, RuleChanges};
+use switchboard_wire::versions::{APPS, KEYS, MEMBER_RULES, REVOKES, STORED_MESSAGES};
+use switchboard_wire::watch::{
+    AppChanges, KeyChange, KeyChanges, MemberRuleChanges, Revocations, RuleChanges,
+};
 
 use super::writer::WatchWriter;
 use crate::app_secrets::AppSecrets;
@@ -42,6 +43,7 @@ pub(super) struct SentAccess {
     /// `None` while the cluster never had an app.
     apps: Option<Apps>,
     rules: Arc<MessageRules>,
+    member_rules: Arc<MemberRules>,
 }
 
 impl SentAccess {
@@ -63,11 +65,12 @@ impl SentAccess {
         // again never meets those of its predecessor.
         let has_apps = state.read().has_had_apps();
         let apps = has_apps.then(|| secrets.plain_apps());
-        let (revoked, keys, rules) = {
+        let (revoked, keys, member_rules, rules) = {
             let directory = state.read();
             (
                 directory.revoked_users(),
                 directory.api_keys(),
+                Arc::clone(directory.member_rules()),
                 Arc::clone(directory.message_rules()),
             )
         };
@@ -77,6 +80,9 @@ impl SentAccess {
         }
         if self.version >= KEYS {
             self.send_keys(keys, to).await?;
+        }
+        if self.version >= MEMBER_RULES {
+            self.send_member_rules(member_rules, to).await?;
         }
         if self.version >= STORED_MESSAGES {
             self.send_rules(rules, to).await?;
@@ -131,6 +137,28 @@ impl SentAccess {
         };
         send_chunks(changes, KEYS_CHUNK, !self.has_begun, message, to).await?;
         self.keys = keys;
+        Ok(())
+    }
+
+    async fn send_member_rules(
+        &mut self,
+        rules: Arc<MemberRules>,
+        to: &mut WatchWriter,
+    ) -> io::Result<()> {
+        if self.has_begun && Arc::ptr_eq(&rules, &self.member_rules) {
+            return Ok(());
+        }
+
+        let changes = rules.changes_since(&self.member_rules);
+        let message = |anew, more, changes| {
+            WatchMessage::MemberRules(MemberRuleChanges {
+                anew,
+                more,
+                changes,
+            })
+        };
+        send_chunks(changes, RULES_CHUNK, !self.has_begun, message, to).await?;
+        self.member_rules = rules;
         Ok(())
     }
 

@@ -1,0 +1,124 @@
+//! Requests that change member rules, or read their memberships.
+
+use std::sync::Arc;
+
+use switchboard_directory::limits::{RULES_MAX, RULES_OF_ALL_APPS_MAX};
+use switchboard_directory::{
+    Batch, Command, FORMAT_12, MemberCommand, MemberRule, Outcome, RuleRefused, scope,
+};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, MembershipPage};
+
+use super::Requests;
+
+/// Maximum topics in one answer. With the longest names, they fit into a frame.
+const PAGE_TOPICS_MAX: usize = 8192;
+
+impl Requests {
+    /// Stores a rule, if this node leads.
+    pub(super) async fn put_member_rule(&self, rule: Arc<MemberRule>) -> Result<Answer, Failure> {
+        self.confirm_leadership().await?;
+        let memberships_max = self.memberships_max;
+
+        // The format has an entry of its own. A follower can show the rule to a gateway before the
+        // leader applies it, and the leader must not strip the joins of that gateway.
+        if self.state.read().format() < FORMAT_12 {
+            self.check_format(FORMAT_12)?;
+            let upgrade = Command::Member(MemberCommand::SetLimit(memberships_max));
+            self.proposals.propose(upgrade).await?;
+        }
+
+        let command = MemberCommand::PutRule {
+            rule,
+            memberships_max,
+        };
+        self.propose_member_rule(command).await
+    }
+
+    /// Removes a rule, if this node leads. A refusal leaves the format as it is.
+    pub(super) async fn remove_member_rule(&self, name: Arc<str>) -> Result<Answer, Failure> {
+        self.confirm_leadership().await?;
+
+        let rules = Arc::clone(self.state.read().member_rules());
+        let exists = rules
+            .of_app(scope::app_of(&name))
+            .is_some_and(|of_app| of_app.rules.iter().any(|rule| rule.name == name));
+        if !exists {
+            let why = format!("there is no member rule {}", scope::bare(&name));
+            return Ok(refusal(ChangeRefusal::NoMember, why));
+        }
+
+        self.propose_member_rule(MemberCommand::RemoveRule(name))
+            .await
+    }
+
+    async fn propose_member_rule(&self, command: MemberCommand) -> Result<Answer, Failure> {
+        let (revision, outcome) = self.proposals.propose(Command::Member(command)).await?;
+        match outcome {
+            Outcome::Rule(Ok(_)) => Ok(Answer::Changed(Ok(revision))),
+            Outcome::Rule(Err(RuleRefused::Invalid)) => Err(Failure::Refused {
+                why: "the name, a pattern or the grace of the rule is outside its limits".into(),
+            }),
+            Outcome::Rule(Err(why @ RuleRefused::NoApp)) => {
+                Ok(refusal(ChangeRefusal::NoMember, why.to_string()))
+            }
+            Outcome::Rule(Err(RuleRefused::TooMany)) => {
+                let why = format!(
+                    "{RULES_MAX} member rules of this app, or {RULES_OF_ALL_APPS_MAX} of all apps, \
+                     exist already; remove one first"
+                );
+                Ok(refusal(ChangeRefusal::Conflict, why))
+            }
+            other => unreachable!("a rule has an outcome of its own, not {other:?}"),
+        }
+    }
+
+    /// Keeps memberships and reports out of the log of a cluster that never had a member rule. A
+    /// node of an earlier release could not read them.
+    pub(super) fn strip_early_members(&self, batch: &mut Batch) -> Result<(), Failure> {
+        if !batch.has_members() {
+            return Ok(());
+        }
+
+        // Only a leader in office has applied the entries of its predecessors.
+        if self.raft.leadership().borrow().is_none() {
+            return Err(Failure::NotLeader { leader: None });
+        }
+        if self.state.read().format() < FORMAT_12 {
+            batch.strip_members();
+        }
+        Ok(())
+    }
+
+    /// Lists the topics after `after` that have the user as a member.
+    pub(super) async fn memberships(
+        &self,
+        user: &str,
+        after: Option<&str>,
+    ) -> Result<Answer, Failure> {
+        self.confirm_read().await?;
+        let directory = self.state.frozen();
+
+        let mut topics = directory.topics_of_member(user);
+        topics.retain(|topic| after.is_none_or(|after| &**topic > after));
+        let more = topics.len() > PAGE_TOPICS_MAX;
+        topics.truncate(PAGE_TOPICS_MAX);
+
+        Ok(Answer::Memberships(Box::new(MembershipPage {
+            revision: directory.revision(),
+            topics,
+            more,
+            unreported: directory.unreported_for_user(user),
+        })))
+    }
+
+    /// Lists the gateways that have not reported their members for the current rules of an app.
+    pub(super) async fn unreported(&self, app: Option<&str>) -> Result<Answer, Failure> {
+        self.confirm_read().await?;
+        let gateways = self.state.frozen().unreported_for_app(app);
+        Ok(Answer::Unreported(gateways))
+    }
+}
+
+fn refusal(kind: ChangeRefusal, why: String) -> Answer {
+    Answer::Changed(Err(ChangeRefused { kind, why }))
+}
