@@ -10,9 +10,10 @@ use crate::compat::{goim, pusher};
 use crate::route::Group;
 use crate::route::{Route, Success};
 use crate::routes::{
-    apps, audit, bans, calls, connections, control, drain, gateways, keys, logout, members,
-    message_backup, message_rules, message_streams, messages, process, push, push_stats, rights,
-    servers, sessions, state, store_moves, sync, topics, user_topics, users, watch, webhooks,
+    apps, audit, bans, calls, connections, control, drain, gateways, keys, logout, member_rules,
+    members, message_backup, message_rules, message_streams, messages, process, push, push_stats,
+    rights, servers, sessions, state, store_moves, sync, topic_users, topics, user_topics, users,
+    watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi, session_stream};
@@ -53,8 +54,8 @@ pub(crate) const GROUPS: &[Group] = &[
     },
     Group {
         name: "Topics",
-        description: "Topics and their subscribers",
-        routes: &[topics::ROUTES],
+        description: "Topics, their subscribers and their members",
+        routes: &[topics::ROUTES, topic_users::ROUTES, member_rules::ROUTES],
     },
     Group {
         name: "Messages",

@@ -11,10 +11,11 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{self, StreamExt};
+use switchboard_directory::limits::MEMBERSHIPS_MAX_DEFAULT;
 use switchboard_directory::{
     ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash,
-    KeyRefused, LiveConnection, MessageRules, OpenRefused, Outcome, Revision, RuleCommand, Session,
-    StoreChoice, Topic,
+    KeyRefused, LiveConnection, MemberCommand, MemberRules, MessageRules, OpenRefused, Outcome,
+    Revision, RuleCommand, Session, StoreChoice, Topic,
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection,
@@ -25,7 +26,7 @@ use switchboard_wire::delivery::{Batch, BroadcastTotals, Receipt};
 use switchboard_wire::http::{Cluster, Info, Member};
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange,
-    TargetStatus,
+    MembershipPage, TargetStatus,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use tokio::sync::watch;
@@ -447,6 +448,22 @@ impl TestBackend {
         }
     }
 
+    fn read_members(&self, request: &DirectoryRequest) -> Option<Answer> {
+        let directory = self.view.directory.lock().unwrap();
+        match request {
+            DirectoryRequest::Unreported { .. } => Some(Answer::Unreported(Vec::new())),
+            DirectoryRequest::Memberships { user, .. } => {
+                Some(Answer::Memberships(Box::new(MembershipPage {
+                    revision: directory.revision(),
+                    topics: directory.topics_of_member(user),
+                    more: false,
+                    unreported: directory.unreported_for_user(user),
+                })))
+            }
+            _ => None,
+        }
+    }
+
     fn changed(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let command = match request {
             DirectoryRequest::RevokeTokens { user, revocation } => {
@@ -475,6 +492,13 @@ impl TestBackend {
                     }
                 }
             }),
+            DirectoryRequest::PutMemberRule(rule) => Command::Member(MemberCommand::PutRule {
+                rule,
+                memberships_max: MEMBERSHIPS_MAX_DEFAULT,
+            }),
+            DirectoryRequest::RemoveMemberRule(name) => {
+                Command::Member(MemberCommand::RemoveRule(name))
+            }
             DirectoryRequest::PutKey(key) => Command::PutKey(key),
             DirectoryRequest::RemoveKey { name } => Command::RemoveKey { name },
             DirectoryRequest::RecordAudit(records) => Command::RecordAudit(
@@ -568,6 +592,10 @@ impl Backend for TestBackend {
         self.view.directory.lock().unwrap().apps().clone()
     }
 
+    fn member_rules(&self) -> Arc<MemberRules> {
+        Arc::clone(self.view.directory.lock().unwrap().member_rules())
+    }
+
     fn access_changes(&self) -> watch::Receiver<()> {
         self.access_changes.subscribe()
     }
@@ -580,6 +608,9 @@ impl Backend for TestBackend {
             }
             if matches!(request, DirectoryRequest::ServerEnds { .. }) {
                 return Ok(Answer::ServerEnds(Default::default()));
+            }
+            if let Some(answer) = self.read_members(&request) {
+                return Ok(answer);
             }
             if request.since() > 0 {
                 let answer = self.changed(request)?;

@@ -53,6 +53,15 @@ impl Freshness {
         Self::with_default(true, query, limits)
     }
 
+    /// The same limits for a read that is linearizable, whatever the caller accepts.
+    pub(crate) fn linearizable(self) -> Self {
+        Self {
+            cached: false,
+            accepts_any_age: false,
+            ..self
+        }
+    }
+
     /// Whether the answer must come from memory, without other processes.
     pub(crate) fn is_cached(&self) -> bool {
         self.cached

@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 use switchboard_directory::limits::{
     APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX,
-    KEY_PATTERNS_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, RETAINED_AGE_S,
-    RETAINED_BYTES, RETAINED_COUNT, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
+    KEY_PATTERNS_MAX, MEMBER_GRACE_MS_DEFAULT, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX,
+    PRESENCE_GRACE_MS_MAX, RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT, TEXT_BYTES_MAX,
+    USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
 };
 use switchboard_directory::{Retention, Role};
 use switchboard_peer::lease;
@@ -140,7 +141,10 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
         "OpBody" => vec![
             (
                 "op",
-                json!({"enum": ["register", "unregister", "meta", "join", "leave"]}),
+                json!({"enum": [
+                    "register", "unregister", "meta", "join", "leave", "join_member",
+                    "leave_member", "members_reported",
+                ]}),
             ),
             (
                 "policy",
@@ -193,7 +197,7 @@ fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
     }
 }
 
-/// Limits of the fields in a body that changes a message rule or the store.
+/// Limits of the fields in a body that changes a rule or the store.
 fn limits_of_rules(schema: &str) -> Vec<(&'static str, Value)> {
     let within = |range: RangeInclusive<u32>, default: u32| {
         let (min, max) = range.into_inner();
@@ -209,6 +213,12 @@ fn limits_of_rules(schema: &str) -> Vec<(&'static str, Value)> {
             ("age_s", within(RETAINED_AGE_S, Retention::DEFAULT.age_s)),
             ("bytes", within(RETAINED_BYTES, Retention::DEFAULT.bytes)),
         ],
+        "MemberRuleBody" => {
+            let mut topics = patterns();
+            topics["minItems"] = 1.into();
+            let grace = within(0..=PRESENCE_GRACE_MS_MAX, MEMBER_GRACE_MS_DEFAULT);
+            vec![("topics", topics), ("grace_ms", grace)]
+        }
         "MessageStoreBody" => vec![("node", json!({"minimum": 1}))],
         _ => Vec::new(),
     }

@@ -199,14 +199,23 @@ pub(crate) const LIMIT: Parameter = query(
     |limits| json!({"type": "integer", "minimum": 1, "maximum": limits.page_max, "default": 100}),
 );
 
+const CURSOR: Parameter = query(
+    "cursor",
+    "`next_cursor` of the page before.",
+    |_| json!({"type": "string"}),
+);
+
 /// Page of a list.
-pub(crate) const PAGE: &[Parameter] = &[
-    LIMIT,
+pub(crate) const PAGE: &[Parameter] = &[LIMIT, CURSOR];
+
+/// Page of a list that comes whole by default.
+pub(crate) const OPTIONAL_PAGE: &[Parameter] = &[
     query(
-        "cursor",
-        "`next_cursor` of the page before.",
-        |_| json!({"type": "string"}),
+        "limit",
+        "Maximum number of entries; default: all.",
+        |limits| json!({"type": "integer", "minimum": 1, "maximum": limits.page_max}),
     ),
+    CURSOR,
 ];
 
 /// App of a request.

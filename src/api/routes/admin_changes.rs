@@ -1,16 +1,25 @@
-//! Steps after the leader has answered a change of keys, apps, message rules or members.
+//! Steps of a change of keys, apps, rules or members.
 
 use std::time::Duration;
 
 use switchboard_directory::Revision;
 use switchboard_push::view::VIEW_AGE_MAX;
 use switchboard_wire::http::{Applied, ErrorCode};
-use switchboard_wire::peer::{ChangeRefusal, ChangeRefused};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::{Api, Error};
 
 /// Maximum wait for this process to apply a change.
 const APPLIED_WITHIN: Duration = Duration::from_millis(500);
+
+/// Requests a change from the leader, and returns its revision.
+pub(super) async fn commit(api: &Api, request: DirectoryRequest) -> Result<Revision, Error> {
+    match api.ask(request).await? {
+        Answer::Changed(changed) => changed.map_err(refused),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
 
 /// Waits until this process has applied a change. So a caller can use a new key, and a revoked one
 /// is refused, as soon as this process has answered.

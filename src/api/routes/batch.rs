@@ -3,18 +3,41 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use switchboard_directory::limits::OP_TOPICS_MAX;
+use switchboard_directory::limits::{OP_TOPICS_MAX, is_user};
+use switchboard_directory::scope::Membership;
 use switchboard_directory::{
-    BatchDone, ConnectionId, Epoch, Handover, Op, OpOutcome, Per, Policy, Reason, Register, Serial,
+    BatchDone, ConnectionId, Epoch, Handover, Op, OpOutcome, OpRefused, Per, Policy, Reason,
+    Register, Serial,
 };
 use switchboard_runtime::clock;
-use switchboard_wire::http::{BatchAnswer, OpAnswer, OpBody};
+use switchboard_wire::http::{BatchAnswer, OpAnswer};
 
+use super::op_body::OpBody;
 use crate::Error;
 use crate::spelling::start_of;
 
 /// Default maximum of connections per user.
 const CONNECTIONS_MAX: u32 = 16;
+
+const MEMBERSHIP_LIMIT: &str = "the app has reached its limit of memberships (--memberships-max)";
+
+/// Subject of an operation, which its result names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OpSubject {
+    Connection(Serial),
+    NewMember,
+    Session,
+}
+
+impl OpSubject {
+    pub(crate) fn of(body: &OpBody) -> Self {
+        if body.op == "join_member" {
+            Self::NewMember
+        } else {
+            body.serial.map_or(Self::Session, Self::Connection)
+        }
+    }
+}
 
 /// Converts the body at `index` into an operation.
 ///
@@ -49,9 +72,19 @@ pub(crate) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
         "leave" => Ok(Op::Leave {
             topics: topics(index, body.topics)?,
         }),
+        "join_member" => Ok(Op::Join {
+            topics: vec![membership(&body).map_err(refused)?],
+        }),
+        "leave_member" => Ok(Op::Leave {
+            topics: vec![membership(&body).map_err(refused)?],
+        }),
+        "members_reported" => Ok(Op::MembersReported {
+            version: body.version.ok_or_else(|| refused("version is missing"))?,
+        }),
         other => {
             let why = format!(
-                "op: {:?} is none of register, unregister, meta, join, leave",
+                "op: {:?} is none of register, unregister, meta, join, leave, join_member, \
+                 leave_member, members_reported",
                 start_of(other)
             );
             Err(refused(&why))
@@ -66,6 +99,18 @@ fn unscoped(name: String) -> Arc<str> {
         Arc::default()
     } else {
         name.into()
+    }
+}
+
+/// Name of a membership in the default app. As in [`unscoped`], an invalid one is empty.
+fn membership(body: &OpBody) -> Result<Arc<str>, &'static str> {
+    let topic = body.topic.as_deref().ok_or("topic is missing")?;
+    let user = body.user.as_deref().ok_or("user is missing")?;
+
+    if is_user(topic) && is_user(user) {
+        Ok(Membership::of_rule(topic, user).topic())
+    } else {
+        Ok(Arc::default())
     }
 }
 
@@ -136,24 +181,27 @@ pub(crate) fn object(meta: &RawValue) -> Option<Arc<str>> {
     meta.get().starts_with('{').then(|| meta.get().into())
 }
 
-/// Converts the outcomes of operations into the answer. `serials` are those of the operations.
-pub(crate) fn answer(epoch: Epoch, serials: &[Option<Serial>], done: &BatchDone) -> BatchAnswer {
-    let results = serials
+/// Converts the outcomes of operations into the answer. `subjects` are those of the operations.
+pub(crate) fn answer(epoch: Epoch, subjects: &[OpSubject], done: &BatchDone) -> BatchAnswer {
+    let results = subjects
         .iter()
         .zip(done.ops.iter())
-        .map(|(serial, outcome)| op_answer(epoch, *serial, outcome));
+        .map(|(subject, outcome)| op_answer(epoch, *subject, outcome));
     BatchAnswer {
         revision: done.revision,
         results: results.collect(),
     }
 }
 
-fn op_answer(epoch: Epoch, serial: Option<Serial>, outcome: &OpOutcome) -> OpAnswer {
+fn op_answer(epoch: Epoch, subject: OpSubject, outcome: &OpOutcome) -> OpAnswer {
     let ok = OpAnswer {
         ok: Some(true),
         ..OpAnswer::default()
     };
-    let connection = || serial.map(|serial| ConnectionId { epoch, serial }.to_string());
+    let connection = || match subject {
+        OpSubject::Connection(serial) => Some(ConnectionId { epoch, serial }.to_string()),
+        OpSubject::NewMember | OpSubject::Session => None,
+    };
 
     match outcome {
         OpOutcome::Registered {
@@ -179,6 +227,10 @@ fn op_answer(epoch: Epoch, serial: Option<Serial>, outcome: &OpOutcome) -> OpAns
             ..ok
         },
         OpOutcome::Topics { .. } => ok,
+        OpOutcome::Refused(OpRefused::TopicLimit) if subject == OpSubject::NewMember => OpAnswer {
+            error: Some(Error::too_large(MEMBERSHIP_LIMIT).into_body().error),
+            ..OpAnswer::default()
+        },
         OpOutcome::Refused(why) => OpAnswer {
             error: Some(Error::of_op(why)),
             ..OpAnswer::default()

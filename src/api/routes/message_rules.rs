@@ -13,10 +13,9 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{AtRevision, View};
 use switchboard_wire::http::{
-    Applied, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreDetails,
-    MessageStoreReport, StoreEngine,
+    MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreDetails, MessageStoreReport,
+    StoreEngine,
 };
-use switchboard_wire::peer::Answer;
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 
 use super::{admin_changes, keys, store_report};
@@ -155,10 +154,7 @@ async fn get_store(State(api): State<Api>, query: Query) -> Result<Response, Err
 
 /// Requests a change from the leader, and waits until it is in force.
 async fn change(api: &Api, request: RuleRequest) -> Result<Revision, Error> {
-    let revision = match api.ask(DirectoryRequest::Rule(request)).await? {
-        Answer::Changed(changed) => changed.map_err(admin_changes::refused)?,
-        other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
-    };
+    let revision = admin_changes::commit(api, DirectoryRequest::Rule(request)).await?;
     admin_changes::until_in_force(api, revision).await;
     Ok(revision)
 }
@@ -186,7 +182,8 @@ fn rule(name: Arc<str>, body: &MessageRuleBody) -> Result<MessageRule, Error> {
     })
 }
 
-fn limit(
+/// Checks an optional number of a rule.
+pub(super) fn limit(
     field: &str,
     value: Option<u64>,
     range: &RangeInclusive<u32>,

@@ -9,8 +9,9 @@ use switchboard_directory::Serial;
 use switchboard_push::TAKES_BATCHES;
 use switchboard_runtime::net::http::{SIGNING_KEYS, check_url, with_headers};
 use switchboard_runtime::signature::SigningKeys;
-use switchboard_wire::http::{self, OpBody};
+use switchboard_wire::http;
 
+use super::op_body::OpBody;
 use crate::Error;
 
 /// Defines a body with its own fields, and those of a new session.
@@ -88,6 +89,9 @@ body! {
         /// Serials of connections that wait for a grant.
         #[serde(default)]
         pub(super) pending: Vec<Serial>,
+        /// Whether the answer has to name the patterns of the member rules.
+        #[serde(default)]
+        pub(super) member_rules: bool,
     }
 }
 

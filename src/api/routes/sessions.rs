@@ -9,8 +9,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
+use switchboard_directory::scope::Membership;
 use switchboard_directory::{
-    Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial,
+    Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision,
 };
 use switchboard_peer::lease;
 use switchboard_push::view::View;
@@ -18,12 +19,14 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::check_reachable_url;
 use switchboard_runtime::random;
 use switchboard_wire::http::{
-    Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody,
-    ReleaseRequest, RenewAnswer, RenewBody, SessionBody,
+    Applied, BatchAnswer, EndSessionBody, ErrorCode, OpenSessionBody, ReleaseRequest, RenewAnswer,
+    RenewBody, SessionBody,
 };
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
+use super::batch::OpSubject;
+use super::op_body::{BatchBody, OpBody};
 use super::{batch, owner_urls, session_bodies, shared_urls, webhooks};
 use crate::answer::{self, RevisionHeaders};
 use crate::extract::request::{self, Segment};
@@ -341,13 +344,13 @@ async fn batch(
 
 /// Operations of a request.
 pub(crate) struct SessionOps {
-    serials: Vec<Option<Serial>>,
+    subjects: Vec<OpSubject>,
     ops: Vec<Op>,
 }
 
-/// Batch within the limits, with the serials of its operations.
+/// Batch within the limits, with the subjects of its operations.
 pub(crate) struct SessionBatch {
-    serials: Vec<Option<Serial>>,
+    subjects: Vec<OpSubject>,
     batch: Batch,
 }
 
@@ -359,28 +362,31 @@ impl SessionOps {
             return Err(Error::too_large(message).with_limit("batch_ops_max"));
         }
 
-        let serials = ops.iter().map(|op| op.serial).collect();
+        let subjects = ops.iter().map(OpSubject::of).collect();
         let ops = ops
             .into_iter()
             .enumerate()
             .map(|(index, op)| batch::op(index, op))
             .collect::<Result<_, _>>()?;
-        Ok(Self { serials, ops })
+        Ok(Self { subjects, ops })
     }
 
     /// Gives the names the scope of an app. An invalid name is empty, and stays so.
     pub(crate) fn in_app(mut self, tenant: &Tenant) -> Self {
-        if tenant.app().is_none() {
+        let Some(app) = tenant.app() else {
             return self;
-        }
+        };
 
         let names = self.ops.iter_mut().flat_map(|op| match op {
             Op::Register(register) => std::slice::from_mut(&mut register.user),
             Op::Join { topics } | Op::Leave { topics } => topics.as_mut_slice(),
-            Op::Unregister { .. } | Op::Meta { .. } => &mut [],
+            Op::Unregister { .. } | Op::Meta { .. } | Op::MembersReported { .. } => &mut [],
         });
         for name in names.filter(|name| !name.is_empty()) {
-            *name = tenant.stored(name);
+            *name = match Membership::of(name) {
+                Some(member) => Membership { app, ..member }.topic(),
+                None => tenant.stored(name),
+            };
         }
         self
     }
@@ -392,7 +398,7 @@ impl SessionOps {
         seq: Option<u64>,
         ops_max: usize,
     ) -> Result<SessionBatch, Error> {
-        let Self { serials, ops } = self;
+        let Self { subjects, ops } = self;
         let batch = Batch { epoch, seq, ops };
         if batch.size() > ops_max {
             let message = format!(
@@ -401,7 +407,7 @@ impl SessionOps {
             );
             return Err(Error::too_large(message).with_limit("batch_ops_max"));
         }
-        Ok(SessionBatch { serials, batch })
+        Ok(SessionBatch { subjects, batch })
     }
 }
 
@@ -413,10 +419,10 @@ impl SessionBatch {
 
     /// Applies the batch, and returns the result of each operation.
     pub(crate) async fn apply(self, api: &Api) -> Result<BatchAnswer, Error> {
-        let Self { serials, batch } = self;
+        let Self { subjects, batch } = self;
         let epoch = batch.epoch;
         match api.ask(DirectoryRequest::Batch(batch)).await? {
-            Answer::Batch(Ok(done)) => Ok(batch::answer(epoch, &serials, &done)),
+            Answer::Batch(Ok(done)) => Ok(batch::answer(epoch, &subjects, &done)),
             Answer::Batch(Err(why)) => Err(refused(&why)),
             other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
         }

@@ -16,12 +16,12 @@ use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock;
-use switchboard_wire::http::{
-    Applied, BatchAnswer, ErrorCode, OpBody, OpenSessionBody, RenewAnswer, SyncAnswer,
-};
+use switchboard_wire::http::{self, Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer};
 
+use super::op_body::OpBody;
 use super::session_bodies::SyncBody;
 use super::sessions::{self, OpenError, SessionBatch, SessionOps};
+use super::sync_answer::{RuleSelection, SyncAnswer};
 use super::{owner_urls, shared_urls};
 use crate::answer::RevisionHeaders;
 use crate::extract::request;
@@ -59,17 +59,22 @@ async fn post(State(api): State<Api>, request: Request) -> Result<Response, Erro
         .as_deref()
         .map(|id| request::session("session", id))
         .transpose()?;
+    let rules = RuleSelection {
+        app: None,
+        with_patterns: body.member_rules,
+    };
 
     if let Some(epoch) = former
         && may_be_former(api.backend.view(), epoch, &body.gateway).await
-        && let Some(response) = renew_and_apply(&api, epoch, ops, body.seq, &body.pending).await?
+        && let Some(response) =
+            renew_and_apply(&api, epoch, ops, body.seq, &body.pending, rules).await?
     {
         return Ok(response);
     }
 
     let epoch = replace(&api, former, body.opening(Some(body.nonce.clone()), 1)?).await?;
-    let answer = first_answer(&api, epoch).await?;
-    let headers = RevisionHeaders::revision(answer.revision);
+    let answer = first_answer(&api, epoch, None).await?;
+    let headers = RevisionHeaders::revision(answer.session.revision);
     let answer = shared_urls::warn(api.backend.view(), epoch, answer).await;
     Ok(headers.json(StatusCode::OK, &answer))
 }
@@ -86,7 +91,11 @@ pub(crate) fn parse(api: &Api, ops: Vec<OpBody>, pending: &[Serial]) -> Result<S
 
 /// Answer to the request that has opened or attached a session. The lease may have begun with an
 /// earlier request, so it is renewed.
-pub(crate) async fn first_answer(api: &Api, epoch: Epoch) -> Result<SyncAnswer, Error> {
+pub(crate) async fn first_answer(
+    api: &Api,
+    epoch: Epoch,
+    app: Option<&str>,
+) -> Result<SyncAnswer, Error> {
     let over = || {
         Error::new(
             ErrorCode::Unavailable,
@@ -96,7 +105,13 @@ pub(crate) async fn first_answer(api: &Api, epoch: Epoch) -> Result<SyncAnswer, 
     let renewed = sessions::renew_lease(api, epoch, 0)
         .await?
         .ok_or_else(over)?;
-    Ok(answer(epoch, renewed, None, Vec::new()))
+
+    let session = answer(epoch, renewed, None, Vec::new());
+    let rules = RuleSelection {
+        app,
+        with_patterns: true,
+    };
+    Ok(SyncAnswer::new(session, &api.backend.member_rules(), rules))
 }
 
 /// Whether a gateway can have had this session. With an id from a cluster that has lost its data,
@@ -154,6 +169,7 @@ pub(crate) async fn renew_and_apply(
     ops: SessionOps,
     seq: Option<u64>,
     pending: &[Serial],
+    rules: RuleSelection<'_>,
 ) -> Result<Option<Response>, Error> {
     let batch = ops.batch(epoch, seq, api.limits.batch_ops_max)?;
 
@@ -167,8 +183,11 @@ pub(crate) async fn renew_and_apply(
 
     let view = api.backend.view();
     let granted = grants(view, epoch, pending).await;
-    let answer = answer(epoch, renewed, applied, granted);
-    let response = owner_urls::respond(view, answer.revision, &answer.results, &answer).await;
+    let session = answer(epoch, renewed, applied, granted);
+    let answer = SyncAnswer::new(session, &api.backend.member_rules(), rules);
+
+    let session = &answer.session;
+    let response = owner_urls::respond(view, session.revision, &session.results, &answer).await;
     Ok(Some(response))
 }
 
@@ -206,7 +225,7 @@ fn answer(
     renewed: RenewAnswer,
     applied: Option<Result<BatchAnswer, Error>>,
     granted: Vec<Option<Revision>>,
-) -> SyncAnswer {
+) -> http::SyncAnswer {
     // The renewal can be confirmed before the batch is committed.
     let revision = match &applied {
         Some(Ok(done)) => done.revision.max(renewed.revision),
@@ -218,7 +237,7 @@ fn answer(
         Some(Err(error)) => (Vec::new(), Some(error.into_body().error)),
     };
 
-    SyncAnswer {
+    http::SyncAnswer {
         session: format!("s-{epoch}"),
         serve_ms: renewed.serve_ms,
         renew_every_ms: sessions::renew_every_ms(renewed.lease_ms),

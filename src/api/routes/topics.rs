@@ -38,7 +38,7 @@ use crate::{Api, Error, TopicsRequest};
 use subscriptions::SubscriptionChange;
 
 /// Default number of topics in a list, or of members per page.
-const PAGE: usize = 100;
+pub(super) const PAGE: usize = 100;
 
 /// Maximum topics in one request to a gateway.
 const COUNTS_MAX: usize = 1000;

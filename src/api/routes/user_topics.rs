@@ -1,6 +1,9 @@
-//! Route for the topics of a user. Only the gateways of the user know them.
+//! Route for the topics of a user. The gateways of the user know its subscriptions, and the
+//! directory knows its memberships.
 
-use std::collections::BTreeMap;
+mod memberships;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -14,12 +17,15 @@ use switchboard_directory::{Revision, Role, scope};
 use switchboard_push::view::LocatedConnection;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
+use super::cursor::NameCursor;
+use super::topics::PAGE;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{Query, Segment};
 use crate::route::{Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
+use memberships::{Memberships, Selection};
 
 /// Answer to `GET /v1/users/{user}/topics`.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -28,7 +34,13 @@ pub(crate) struct UserTopics {
     topics: Vec<UserTopic>,
     /// Gateways of the user that can't name its topics, ordered by name.
     unknown: Vec<String>,
-    /// Revision at which the connections of the user were read.
+    /// Whether the list has all memberships of the user. Only in an app with member rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    complete: Option<bool>,
+    /// Cursor of the next page; left out on the last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_cursor: Option<String>,
+    /// Revision at which the first page read the memberships, or else the connections of the user.
     revision: Revision,
 }
 
@@ -39,11 +51,18 @@ struct UserTopic {
     topic: String,
     /// Number of the user's connections that are subscribed.
     connections: u64,
+    /// Whether the user is a member by a member rule. Left out if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    member: bool,
 }
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Read, Reach::User),
-    parameters: &[parameter::USER, parameter::OF_READS],
+    parameters: &[
+        parameter::USER,
+        parameter::OPTIONAL_PAGE,
+        parameter::OF_READS,
+    ],
     answers: &[Success::json::<UserTopics>(
         200,
         "Topics of all connections of the user.",
@@ -64,24 +83,59 @@ async fn get(
 ) -> Result<Response, Error> {
     let user = caller.tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let view = api.backend.view();
-
-    let found = fresh.read_found(view, view.user(&user)).await?;
-    let (counts, unknown) = ask_gateways(&api, found.value).await;
-
-    let visible = counts
-        .iter()
-        .filter(|(topic, _)| !scope::bare(topic).is_empty() && caller.check_topic(topic).is_ok());
-    let topics = visible.map(|(topic, count)| UserTopic {
-        topic: scope::bare(topic).to_owned(),
-        connections: *count,
-    });
-    let body = UserTopics {
-        topics: topics.collect(),
-        unknown,
-        revision: found.revision,
+    let cursor = query.parsed::<NameCursor>("cursor")?;
+    let limit = if query.text("limit").is_some() {
+        query.limit(PAGE, api.limits.page_max)?
+    } else {
+        usize::MAX
     };
-    Ok(found.headers.json(StatusCode::OK, &body))
+    let selection = Selection {
+        caller: &caller,
+        after: cursor.as_ref().map(|at| caller.tenant.stored(&at.after)),
+        limit,
+    };
+
+    let view = api.backend.view();
+    let found = fresh.read_found(view, view.user(&user)).await?;
+    let (mut counts, mut unknown) = ask_gateways(&api, found.value).await;
+    counts.retain(|topic, _| selection.includes(topic));
+
+    let memberships = Memberships::read(&api, &user, &selection, &fresh).await?;
+    let complete = memberships.as_ref().map(Memberships::is_complete);
+    let memberships = memberships.unwrap_or_default();
+    unknown.extend(memberships.unreported.iter().map(ToString::to_string));
+    unknown.sort();
+    unknown.dedup();
+
+    let revision = memberships.revision.unwrap_or(found.revision);
+    let revision = cursor.map_or(revision, |cursor| cursor.revision);
+    let mut topics = merged(counts, &memberships.topics);
+    let next_cursor =
+        NameCursor::end_page(&mut topics, limit, revision, |last| last.topic.as_str());
+
+    let body = UserTopics {
+        topics,
+        unknown,
+        complete,
+        next_cursor,
+        revision,
+    };
+    let headers = found.headers.with_revision(revision);
+    Ok(headers.json(StatusCode::OK, &body))
+}
+
+/// Topics with subscribed connections or with a membership, ordered by name.
+fn merged(mut counts: BTreeMap<Arc<str>, u64>, memberships: &BTreeSet<Arc<str>>) -> Vec<UserTopic> {
+    for topic in memberships {
+        counts.entry(Arc::clone(topic)).or_default();
+    }
+
+    let topics = counts.into_iter().map(|(topic, connections)| UserTopic {
+        topic: scope::bare(&topic).to_owned(),
+        connections,
+        member: memberships.contains(&topic),
+    });
+    topics.collect()
 }
 
 /// Numbers of subscribed connections by topic, and the gateways that did not answer.
@@ -118,6 +172,5 @@ async fn ask_gateways(
             _ => unknown.push(group[0].session.gateway.to_string()),
         }
     }
-    unknown.sort();
     (counts, unknown)
 }

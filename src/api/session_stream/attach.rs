@@ -13,7 +13,7 @@ use switchboard_peer::lease::LEASES;
 use switchboard_push::carrier::{CarriedStreamSettings, Frame, StreamRegistration};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock::millis;
-use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
+use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::stream_report::StreamEnd;
@@ -27,6 +27,7 @@ use super::{Peer, refusals};
 use crate::extract::request;
 use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::session_bodies::default_lease_ms;
+use crate::routes::sync_answer::SyncAnswer;
 use crate::routes::{sessions, sync};
 use crate::{Error, answer};
 
@@ -245,7 +246,7 @@ async fn attach_session(
             .await?;
     }
 
-    let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
+    let answer = sync::first_answer(&peer.api, place.stream.id.epoch, app).await?;
     let attached = AttachedStream::new(peer, place, process, revision, options);
     Ok((attached, answer))
 }

@@ -18,7 +18,7 @@ use switchboard_push::carrier::{CarriedStream, StreamRegistration, TICK};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
-use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, OpBody};
+use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::Message;
@@ -30,7 +30,9 @@ use super::pushes::Pushes;
 use crate::Error;
 use crate::extract::body_budget;
 use crate::extract::validity::Validity;
+use crate::routes::op_body::OpBody;
 use crate::routes::push::targets::ProcessIdentity;
+use crate::routes::sync_answer::RuleSelection;
 use crate::routes::{sessions, sync};
 
 /// Interval between heartbeats.
@@ -51,6 +53,8 @@ struct SyncBody {
     seq: Option<u64>,
     #[serde(default)]
     pending: Vec<Serial>,
+    #[serde(default)]
+    member_rules: bool,
 }
 
 /// Options of one session stream.
@@ -274,7 +278,12 @@ impl<'a> AttachedStream<'a> {
     }
 
     async fn sync(&self, body: Result<SyncBody, Error>, bytes: usize) -> Result<Response, Error> {
-        let SyncBody { ops, seq, pending } = body?;
+        let SyncBody {
+            ops,
+            seq,
+            pending,
+            member_rules,
+        } = body?;
         let Peer { api, caller, .. } = self.peer;
 
         // The operations exist twice: as values, and encoded for the leader.
@@ -297,7 +306,11 @@ impl<'a> AttachedStream<'a> {
                 "the session is over: stop serving, and attach on a new stream",
             )
         };
-        sync::renew_and_apply(api, self.stream().id.epoch, ops, seq, &pending)
+        let rules = RuleSelection {
+            app: caller.tenant.app(),
+            with_patterns: member_rules,
+        };
+        sync::renew_and_apply(api, self.stream().id.epoch, ops, seq, &pending, rules)
             .await?
             .ok_or_else(over)
     }

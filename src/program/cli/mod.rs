@@ -33,6 +33,7 @@ mod keys;
 mod kick;
 mod logout;
 mod man;
+mod member_rules;
 mod members;
 mod message_flags;
 mod messages;
@@ -45,6 +46,7 @@ mod print;
 mod profiles;
 mod push;
 mod readiness;
+mod rules;
 mod servers;
 mod sessions;
 mod snapshot;
@@ -84,6 +86,7 @@ pub use keys::{CreateArgs, KeysArgs, KeysVerb};
 pub use kick::KickArgs;
 pub use logout::LogoutArgs;
 pub use man::{ManArgs, run as print_manual};
+pub use member_rules::MemberRulesArgs;
 pub use members::{MembersArgs, MembersVerb};
 pub use messages::MessagesArgs;
 pub use options::ApiOptions;
@@ -122,6 +125,8 @@ pub enum ClientVerb {
     Servers(ServersArgs),
     /// List the topics with the most subscribers
     Topics(TopicsArgs),
+    /// List, set or remove the rules for topics that report who joins and leaves
+    MemberRules(Box<MemberRulesArgs>),
     /// Push a message to a user, a connection, a topic or all clients
     Push(PushArgs),
     /// Call one connected client, and print its answer
@@ -177,6 +182,7 @@ impl ClientVerb {
             Self::Gateways(args) => gateways::run(&args).await,
             Self::Servers(args) => servers::run(&args).await,
             Self::Topics(args) => topics::run(&args).await,
+            Self::MemberRules(args) => member_rules::run(&args).await,
             Self::Push(args) => push::run(&args).await,
             Self::Call(args) => call::run(&args).await,
             Self::Messages(args) => messages::run(&args).await,

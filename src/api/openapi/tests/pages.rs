@@ -241,6 +241,7 @@ const FIELDS: &[Fields] = &[
         &["ConnectionBody"],
     ),
     all(HTTP_API, "Disconnecting", "Field", &["DisconnectBody"]),
+    all(HTTP_API, "Member rules", "Field", &["MemberRuleBody"]),
     all(HTTP_API, "Bans", "Field", &["BanBody"]),
     all(HTTP_API, "Stored messages", "Field", &["MessagePage"]),
     some(HTTP_API, "Gateways", "Field", &["Gateway", "Gateways"]),

@@ -8,7 +8,8 @@ use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES};
 use switchboard_wire::http::{MessageRuleBody, MessageRuleDetails, MessageRuleList};
 
 use crate::cli::http::{ANSWER_TIMEOUT, ApiClient, encoded};
-use crate::cli::print::{self, or_none};
+use crate::cli::print::or_none;
+use crate::cli::rules::{remove, trimmed};
 use crate::cli::{ApiOptions, CommandError, times};
 use crate::config::units::{size, size_text};
 
@@ -46,11 +47,6 @@ enum RulesVerb {
         #[command(flatten)]
         api: ApiOptions,
     },
-}
-
-/// Pattern without the spaces that may stand around a comma.
-fn trimmed(pattern: &str) -> Result<String, std::convert::Infallible> {
-    Ok(pattern.trim().to_owned())
 }
 
 /// Settings of a rule.
@@ -128,7 +124,9 @@ pub(super) async fn run(args: &RulesArgs) -> Result<(), CommandError> {
         None => list(&args.list).await,
         Some(RulesVerb::List { api }) => list(api).await,
         Some(RulesVerb::Set(args)) => set(args).await,
-        Some(RulesVerb::Remove { name, api }) => remove(name, api).await,
+        Some(RulesVerb::Remove { name, api }) => {
+            remove("messages rules remove", &path_of(name), name, api).await
+        }
     }
 }
 
@@ -201,21 +199,6 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         .await?;
     api.output.body(&answer.body)?;
     show(vec![answer.parse("messages rules set")?], &api)
-}
-
-async fn remove(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.delete(&path_of(name)).await?;
-    if !answer.status.is_success() {
-        api.output.body(&answer.body)?;
-        return Err(CommandError::of_answer("messages rules remove", &answer));
-    }
-
-    // The answer of this route has no body.
-    if api.output.is_text() {
-        print::sentence(&format!("the rule {name} is removed"))
-    } else {
-        Ok(())
-    }
 }
 
 #[cfg(test)]
