@@ -12,7 +12,7 @@ use crate::session_streams::process::Stream;
 
 /// Routes that a caller can't make wait. They answer from memory, or after one exchange with the
 /// leader, the store or the gateways.
-const BRIEF: [&str; 35] = [
+const BRIEF: [&str; 36] = [
     "GET /accept-traffic",
     "GET /livez",
     "GET /metrics",
@@ -43,6 +43,7 @@ const BRIEF: [&str; 35] = [
     "DELETE /v1/bans/{user}",
     "DELETE /v1/gateways/{id}/drain",
     "DELETE /v1/keys/{name}",
+    "DELETE /v1/member-rules/{name}",
     "DELETE /v1/message-rules/{name}",
     "DELETE /v1/topics/{topic}/messages",
     "DELETE /v1/users/{user}/messages",

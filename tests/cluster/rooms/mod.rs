@@ -2,8 +2,10 @@
 
 mod departures;
 mod gateways;
+mod lists;
 mod protocols;
 mod readers;
+mod rules;
 
 use std::time::Duration;
 

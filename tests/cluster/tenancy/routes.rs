@@ -372,6 +372,17 @@ impl Visit<'_> {
             .await;
         self.send("DELETE /v1/message-rules/{name}", Value::Null, 204)
             .await;
+
+        let rule = json!({ "topics": ["live:*"], "grace_ms": 0 });
+        self.send("PUT /v1/member-rules/{name}", rule, 200).await;
+        let list = self.get("/v1/member-rules").await;
+        assert_eq!(column(&list["rules"], "name"), json!(["own"]));
+        let page = self.get("/v1/topics/{topic}/users").await;
+        assert_eq!(page["topic"], "live://1");
+        self.hidden("DELETE /v1/member-rules/own", Value::Null)
+            .await;
+        self.send("DELETE /v1/member-rules/{name}", Value::Null, 204)
+            .await;
     }
 
     async fn closes(&mut self, cluster: &Cluster) {
