@@ -10,4 +10,4 @@ client.subscribe('price:gold').onEvent('price', (price) => console.log('gold:', 
 client.connect();
 
 // A client that only vanishes stays a member for as long as it could resume.
-process.once('SIGINT', () => client.close());
+process.once('SIGINT', () => client.disconnect());
