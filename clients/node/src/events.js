@@ -26,6 +26,15 @@
  */
 
 /**
+ * Change of the members of a topic under a member rule. Only a reader that names its type gets it.
+ * @typedef {{ revision: number, n: number, at: string, topic: string }
+ *   & ({ type: 'member.joined' | 'member.left', user: string }
+ *   | { type: 'topic.occupied' | 'topic.vacated', user?: undefined })} MemberChange
+ */
+
+/** @typedef {MemberChange['type']} MemberChangeType */
+
+/**
  * Gap: changes up to `oldestRevision` are no longer retained, so read the current state.
  * @typedef {object} Compacted
  * @property {'compacted'} type

@@ -21,6 +21,12 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./events.js').Change} Change
  * @typedef {import('./events.js').ChangeType} ChangeType
  * @typedef {import('./events.js').Compacted} Compacted
+ * @typedef {import('./events.js').MemberChange} MemberChange
+ * @typedef {import('./events.js').MemberChangeType} MemberChangeType
+ * @typedef {import('./members.js').MemberRule} MemberRule
+ * @typedef {import('./members.js').MemberRuleOptions} MemberRuleOptions
+ * @typedef {import('./members.js').TopicUsers} TopicUsers
+ * @typedef {import('./members.js').UserTopics} UserTopics
  * @typedef {import('./message-rules.js').MessageRule} MessageRule
  * @typedef {import('./message-rules.js').MessageRuleOptions} MessageRuleOptions
  * @typedef {import('./messages.js').MessageRange} MessageRange
@@ -47,6 +53,8 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./service.js').User} User
  * @typedef {import('./tokens.js').Rights} Rights
  * @typedef {import('./users.js').UserId} UserId
+ * @typedef {import('./watch.js').MemberWatchEvent} MemberWatchEvent
+ * @typedef {import('./watch.js').MemberWatchOptions} MemberWatchOptions
  * @typedef {import('./watch.js').WatchEvent} WatchEvent
  * @typedef {import('./watch.js').WatchOptions} WatchOptions
  */

@@ -6,6 +6,7 @@ import { Cluster } from './cluster.js';
 import { camelCased, json, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
 import { itemOf } from './gathering.js';
+import { memberRuleBody, memberRuleOf, topicUsersOf, userTopicsOf } from './members.js';
 import { ruleBody, ruleOf } from './message-rules.js';
 import { readMessages } from './messages.js';
 import { NAMES } from './options.js';
@@ -19,13 +20,14 @@ import { Watch } from './watch.js';
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from './calls.js'
  * @import { CallOptions, ClusterSettings } from './cluster.js'
  * @import { Receiver } from './gathering.js'
+ * @import { MemberRule, MemberRuleOptions, TopicUsers, UserTopics } from './members.js'
  * @import { MessageRule, MessageRuleOptions } from './message-rules.js'
  * @import { MessageRange } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
  * @import { Names } from './spelling.js'
  * @import { UserId, UserKey } from './users.js'
- * @import { WatchOptions } from './watch.js'
+ * @import { MemberWatchEvent, MemberWatchOptions, WatchOptions } from './watch.js'
  */
 
 /**
@@ -94,6 +96,9 @@ import { Watch } from './watch.js';
 
 /** Members of a topic, or bans, in one request. */
 const PAGE = 1000;
+
+/** Longest wait of the cluster for the reports of its processes after a new member rule. */
+const MEMBER_RULE_WAIT_MS = 3000;
 
 /** Client of one cluster and app. Keep one for the whole process. */
 export class Service {
@@ -343,6 +348,27 @@ export class Service {
   }
 
   /**
+   * Lists the members of a topic that a member rule covers. Each page of 1,000 is linearizable, and
+   * has its own deadline.
+   * @param {string} topic
+   * @param {CallOptions} [options]
+   * @returns {Promise<TopicUsers>}
+   */
+  async topicUsers(topic, options) {
+    return topicUsersOf(this.#pages(`/v1/topics/${segment(topic)}/users`, options));
+  }
+
+  /**
+   * Lists the topics of a user.
+   * @param {UserId} user
+   * @param {ReadOptions} [options]
+   * @returns {Promise<UserTopics>}
+   */
+  async userTopics(user, options) {
+    return userTopicsOf(await this.#read(`${userPath(user)}/topics`, options));
+  }
+
+  /**
    * Subscribes the current connections of a user to topics.
    * @param {UserId} user
    * @param {readonly string[]} topics
@@ -457,8 +483,50 @@ export class Service {
   }
 
   /**
+   * Tracks the members of the topics that a rule names. Replaces the whole rule with this name.
+   * @param {string} name
+   * @param {MemberRuleOptions & CallOptions} rule
+   * @returns {Promise<MemberRule>}
+   */
+  async setMemberRule(name, rule) {
+    checkNames(rule, NAMES.memberRule);
+    const path = `/v1/member-rules/${segment(name)}`;
+    return memberRuleOf(await this.#change('PUT', path, memberRuleBody(rule), rule, MEMBER_RULE_WAIT_MS));
+  }
+
+  /**
+   * Deletes a member rule. The result is false if there was none with this name.
+   * @param {string} name
+   * @param {CallOptions} [options]
+   */
+  async deleteMemberRule(name, options) {
+    return this.#remove(`/v1/member-rules/${segment(name)}`, options);
+  }
+
+  /**
+   * Lists the member rules in the order of their names.
+   * @param {ReadOptions} [options]
+   * @returns {Promise<MemberRule[]>}
+   */
+  async memberRules(options) {
+    return (await this.#read('/v1/member-rules', options)).rules.map(memberRuleOf);
+  }
+
+  /**
    * Starts a watch. Without `after`, it has every change after this call returns.
+   * @overload
    * @param {WatchOptions} [options]
+   * @returns {Promise<Watch>}
+   */
+  /**
+   * Starts a watch whose `types` include those of members.
+   * @overload
+   * @param {MemberWatchOptions} options
+   * @returns {Promise<Watch<MemberWatchEvent>>}
+   */
+  /**
+   * @param {MemberWatchOptions} [options]
+   * @returns {Promise<Watch<MemberWatchEvent>>}
    */
   async watch(options = {}) {
     checkNames(options, NAMES.watch);

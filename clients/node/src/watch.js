@@ -4,7 +4,7 @@ import { camelCased, query } from './encoding.js';
 import { SwitchboardError, isTransient } from './errors.js';
 import { optionalUserName } from './users.js';
 
-/** @import { Change, ChangeType, Compacted } from './events.js' */
+/** @import { Change, ChangeType, Compacted, MemberChange, MemberChangeType } from './events.js' */
 
 /**
  * @typedef {object} WatchOptions
@@ -12,6 +12,7 @@ import { optionalUserName } from './users.js';
  * @property {readonly ChangeType[]} [types] only these types
  * @property {import('./users.js').UserId} [user] only this user
  * @property {string} [prefix] only users whose ID starts with this text
+ * @property {string} [topic] only this topic, or those that match this pattern
  * @property {number} [offlineAfterMs] grace period for `user.offline`
  * @property {AbortSignal} [signal] ends the watch, as `close` does
  */
@@ -19,12 +20,22 @@ import { optionalUserName } from './users.js';
 /** @typedef {(Change | Compacted) & { mark: string }} WatchEvent */
 
 /**
+ * Options and events of a watch whose `types` include those of members.
+ * @typedef {Omit<WatchOptions, 'types'> & { types?: readonly (ChangeType | MemberChangeType)[] }}
+ *   MemberWatchOptions
+ * @typedef {WatchEvent | (MemberChange & { mark: string })} MemberWatchEvent
+ */
+
+/**
  * Closes the stream of an iterator that the application has dropped between two events.
  * @type {FinalizationRegistry<{ destroy(): unknown }>}
  */
 const finalizer = new FinalizationRegistry((stream) => stream.destroy());
 
-/** Changes of the cluster, each once and in order. Read them with `for await`. */
+/**
+ * Changes of the cluster, each once and in order. Read them with `for await`.
+ * @template {MemberWatchEvent} [Event=WatchEvent]
+ */
 export class Watch {
   #cluster;
   #filters;
@@ -37,14 +48,20 @@ export class Watch {
    * Use `Service.watch`.
    * @param {import('./cluster.js').Cluster} cluster
    * @param {string} mark
-   * @param {WatchOptions} options
+   * @param {MemberWatchOptions} options
    */
-  constructor(cluster, mark, { types, user, prefix, offlineAfterMs, signal }) {
+  constructor(cluster, mark, { types, user, prefix, topic, offlineAfterMs, signal }) {
     if (!AbortSignal.any) throw new Error(`a watch needs Node 20.3 or later, and this is ${process.version}`);
 
     this.#cluster = cluster;
     this.#mark = mark;
-    this.#filters = { types: types?.join(','), user: optionalUserName(user), prefix, offline_after_ms: offlineAfterMs };
+    this.#filters = {
+      types: types?.join(','),
+      user: optionalUserName(user),
+      prefix,
+      topic,
+      offline_after_ms: offlineAfterMs,
+    };
 
     if (!(signal instanceof AbortSignal)) return;
     if (signal.aborted) this.close();
@@ -64,7 +81,7 @@ export class Watch {
 
   /**
    * Throws if the cluster refuses the watch. An outage only delays the next event.
-   * @returns {AsyncGenerator<WatchEvent, void>}
+   * @returns {AsyncGenerator<Event | WatchEvent, void>}
    */
   async *[Symbol.asyncIterator]() {
     const signal = AbortSignal.any([this.#closing.signal, this.#cluster.closed]);
@@ -89,7 +106,7 @@ export class Watch {
   /**
    * Events of one stream.
    * @param {AbortSignal} signal
-   * @returns {AsyncGenerator<WatchEvent, void>}
+   * @returns {AsyncGenerator<Event, void>}
    */
   async *#follow(signal) {
     const path = `/v1/watch${query({ from_revision: this.#mark, ...this.#filters })}`;

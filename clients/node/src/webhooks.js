@@ -64,9 +64,11 @@ export class WebhookVerifier {
 
   /**
    * Returns the events of a genuine request to a webhook, or throws as `verify` does.
+   * @template {import('./events.js').MemberChange} [Further=never] `MemberChange` for a webhook
+   *   whose `types` include those of members
    * @param {string | Uint8Array} body as it was received
    * @param {RequestHeaders} headers
-   * @returns {(import('./events.js').Change | import('./events.js').Compacted)[]}
+   * @returns {(import('./events.js').Change | import('./events.js').Compacted | Further)[]}
    */
   events(body, headers) {
     return /** @type {{ events: object[] }} */ (this.verify(body, headers)).events.map(camelCased);

@@ -37,6 +37,17 @@ export async function firstUser(): Promise<string | undefined> {
   }
 }
 
+export async function firstMember(): Promise<string | undefined> {
+  const { revision } = await service.topicUsers('room:7');
+  for await (const event of await service.watch({ types: ['member.joined'], topic: 'room:7', after: revision })) {
+    if (event.type === 'member.joined') return event.user.trim();
+  }
+  for await (const event of await service.watch()) {
+    // @ts-expect-error: other watches keep their types, so that exhaustive switches compile
+    if (event.type === 'member.joined') break;
+  }
+}
+
 export async function inRoom(registry = new Registry({ apis: [] })): Promise<string | undefined> {
   const registration = registry.register('alice', { push: ({ topic }) => topic !== '', close() {}, missed() {} });
   // @ts-expect-error: a registry has no options of consistency

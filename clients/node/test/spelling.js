@@ -44,6 +44,7 @@ const CALLS = [
   [(more) => service.setMessageRule('r', { topics: ['stored'], ...more }), ['age', 'age_s', 'ttl', 'user']],
   [(more) => service.user('a', more), ['min_revision', 'maxStale', 'consistancy']],
   [(more) => service.members('t', more), ['maxStale']],
+  [(more) => service.setMemberRule('rooms', { topics: ['room:*'], ...more }), ['grace', 'grace_ms', 'users']],
   [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter']],
   [(more) => signer.connection('a', more), ['ttl', 'ttlSecs', 'expiresIn', 'exp', 'devices', 'topic', 'maxConnections']],
   [(more) => signer.subscription('a', 't', more), ['ttl', 'expiresIn']],

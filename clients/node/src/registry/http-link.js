@@ -1,8 +1,9 @@
 /** Way to the cluster for a process with a `deliverUrl`: one HTTP request after the other. */
+import { randomUUID } from 'node:crypto';
 import { pause } from '../cluster.js';
 import { json } from '../encoding.js';
 import { SwitchboardError, isTransient } from '../errors.js';
-import { RETRY_MS } from './session.js';
+import { RETRY_MS, needsMemberRules } from './session.js';
 
 /**
  * @import { Cluster } from '../cluster.js'
@@ -22,6 +23,8 @@ export class HttpLink {
   #running;
   /** @type {Set<Promise<unknown>>} */
   #pushes = new Set();
+  /** Whether the next request opens a new session in place of the current one. */
+  #startsOver = false;
 
   /**
    * @param {Session} session
@@ -91,14 +94,36 @@ export class HttpLink {
 
   async #sync() {
     const batch = this.#session.batch();
-    const body = json({ ...this.#identity, session: this.#session.id, ...batch });
+    const body = json(this.#startsOver ? this.#identity : { ...this.#identity, session: this.#session.id, ...batch });
     const sentAt = performance.now();
-    const answer = await this.#cluster.attempt({ method: 'POST', path: '/v1/sessions:sync', body });
+
+    let answer;
+    try {
+      answer = await this.#cluster.attempt({ method: 'POST', path: '/v1/sessions:sync', body });
+    } catch (error) {
+      if (error instanceof SwitchboardError && error.status === 400 && needsMemberRules(batch)) this.#passOldProcess();
+      throw error;
+    }
+
+    this.#startsOver = false;
     this.#session.renew(answer, sentAt, batch);
     if (!answer.error) return;
 
     this.#cluster.rotate();
     throw new Error(answer.error.message);
+  }
+
+  /** Avoids a process of 0.4.0. After the lease, a session without members is better than none. */
+  #passOldProcess() {
+    const session = this.#session;
+    this.#cluster.rotate();
+
+    if (!session.members.hasSent) {
+      session.forgetMemberRules();
+    } else if (!session.mayLive && !this.#startsOver) {
+      this.#startsOver = true;
+      this.#identity = { ...this.#identity, nonce: randomUUID() };
+    }
   }
 
   /** Waits for the next change, or until the next renewal is due. */

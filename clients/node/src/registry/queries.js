@@ -113,7 +113,8 @@ async function subscribe(session, log, entry, { topics, timeout_ms: timeoutMs })
   const added = topics.filter((name) => !entry.topics?.has(name));
   const memberships = topics.map((name) => session.join(entry, name));
   const current = () => memberships.filter((one) => entry.topics?.get(one.topic.name) === one);
-  const isConfirmed = () => current().every(({ topic }) => topic.state === 'joined');
+  const isConfirmed = () =>
+    current().every(({ topic }) => topic.state === 'joined' && session.members.isSettled(entry, topic.name));
 
   let isLate = false;
   const timer = setTimeout(() => {
@@ -131,6 +132,8 @@ async function subscribe(session, log, entry, { topics, timeout_ms: timeoutMs })
     }
     return 'refused';
   }
+
+  for (const membership of memberships) membership.isAccepted = true;
 
   const begun = added.filter((name) => entry.topics?.has(name));
   if (begun.length > 0) log.guard(() => entry.client.subscriptionsChanged?.(begun, true));

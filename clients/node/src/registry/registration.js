@@ -2,6 +2,7 @@
 
 /**
  * @import { Client } from './deliveries.js'
+ * @import { RoomSource, TopicMember } from './members.js'
  * @import { Membership } from './topics.js'
  */
 
@@ -58,6 +59,12 @@ export class Entry {
   served = false;
   /** @type {Map<string, Membership> | undefined} */
   topics;
+  /** Members that have this socket, by topic. @type {Map<string, TopicMember> | undefined} */
+  members;
+  /** @type {RoomSource | undefined} */
+  roomSource;
+  /** Topics of those rooms that a member rule covers. @type {Set<string> | undefined} */
+  rooms;
   /** @type {Anonymous | undefined} */
   anonymous;
   /** Start times of the unfinished writes, the oldest first. @type {number[] | undefined} */

@@ -76,7 +76,7 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {Log} log
  * @property {(kind: Anonymous, client: Client) => Registration} addAnonymous
  * @property {(registration: Registration, topic: string) => Promise<boolean>} join for a room,
- *   whose name may have a `*`
+ *   whose name may have a `*`. It does not wait for the member of a rule
  * @property {(topics: string[]) => void} tellMissed
  * @property {(push: EncodedPush) => Promise<PushResult>} push needs a session stream
  */
@@ -108,7 +108,7 @@ export class Registry {
         if (!registry.#session.isClosed) registry.#session.add(entry);
         return entry;
       },
-      join: (registration, topic) => registry.#join(registration, topic),
+      join: (registration, topic) => registry.#join(registration, topic, 'room'),
       tellMissed: (topics) => registry.#dispatcher.tellMissed({ topics }),
       push: (push) => /** @type {StreamLink} */ (registry.#link).push({}, push),
     });
@@ -244,13 +244,15 @@ export class Registry {
   /**
    * Subscribes a socket to a topic, and waits until every later push to the topic finds it. In an
    * outage this follows the rule of `mayServe`. Rejects for an invalid or refused topic.
+   *
+   * Under a member rule it also waits until the user is listed, and rejects beyond the app's limit.
    * @param {Registration} registration
    * @param {string} topic 1 to 128 bytes, in an app up to 200
    * @returns {Promise<boolean>} false if the socket is closed, or leaves the topic, first
    */
   join(registration, topic) {
     this.#warnOfPattern(topic);
-    return this.#join(registration, topic);
+    return this.#join(registration, topic, 'subscription');
   }
 
   /** @param {string} topic */
@@ -265,8 +267,9 @@ export class Registry {
   /**
    * @param {Registration} registration
    * @param {string} topic
+   * @param {'subscription' | 'room'} kind
    */
-  async #join({ serial }, topic) {
+  async #join({ serial }, topic, kind) {
     const error = topicError(topic);
     if (error) throw this.#log.refusal('topic', error);
     const session = this.#session;
@@ -278,10 +281,12 @@ export class Registry {
     await session.until(entry, () => {
       if (!isMember()) return true;
       const isConfirmed = membership.topic.state === 'joined';
-      const isDecided = isConfirmed || session.isOutage;
+      const isListed = kind === 'room' || session.members.isSettled(entry, topic);
+      const isDecided = (isConfirmed && isListed) || session.isOutage;
       if (!isDecided || !session.admit(entry)) return false;
 
       membership.isEarly ||= !isConfirmed;
+      membership.isAccepted = true;
       return true;
     });
 

@@ -131,6 +131,11 @@ export class SessionStream {
     return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
   }
 
+  /** Whether the carrier is of 0.4.0, and refuses the fields and operations of later versions. */
+  get isFirstVersion() {
+    return (this.hello.version ?? 1) < 2;
+  }
+
   get isSilent() {
     return this.#quietChecks >= SILENT_CHECKS;
   }

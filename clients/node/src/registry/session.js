@@ -4,13 +4,17 @@
  * One request at a time sends all changes, renews the lease, and brings back which sockets to
  * close. A failed request is sent again, so no change is lost, and none takes effect twice.
  */
+import { SwitchboardError } from '../errors.js';
 import { setLoopTimeout } from './loop-timeout.js';
+import { Members } from './members.js';
 import { SocketsByUser, isLate, isTakeover } from './takeovers.js';
 import { Topics } from './topics.js';
 
 /**
  * @import { Health } from './health.js'
  * @import { Log } from './log.js'
+ * @import { RulesNotice } from './member-rules.js'
+ * @import { MemberOperation, MemberReport } from './members.js'
  * @import { OpenCalls } from './open-calls.js'
  * @import { Entry, Owner } from './registration.js'
  * @import { TopicOperation } from './topics.js'
@@ -22,7 +26,7 @@ export const RETRY_MS = 100;
 /** Time without results after which users with the policy `multi` are served unregistered. */
 const OUTAGE_MS = 3000;
 
-/** Maximum sockets, and maximum topics, in one request. */
+/** Maximum of each in one request: sockets, topics, and members. */
 const CHANGES_MAX = 500;
 
 /** Size at which a request takes no more sockets. A busy cluster must apply it within 1 s. */
@@ -40,11 +44,12 @@ const REASON_BYTES_MAX = 123;
  * @typedef {'kicked' | 'superseded' | 'slow_consumer' | 'drained'} EndReason
  * @typedef {{ op: 'register' | 'unregister', serial: number, policy?: string,
  *   reason?: EndReason }} SocketOperation
- * @typedef {{ ops: (SocketOperation | TopicOperation)[], seq?: number, pending: number[] }} Batch
+ * @typedef {{ ops: (SocketOperation | TopicOperation | MemberOperation | MemberReport)[],
+ *   seq?: number, pending: number[], member_rules?: true }} Batch
  * @typedef {{ connection: string, code: number, reason?: string }} Release
  * @typedef {{ session: string, serve_ms: number, renew_every_ms: number, results: Result[],
  *   error?: Failure, granted: (number | null)[], requests: Release[], draining: boolean,
- *   revision: number, warning?: string }} Renewal
+ *   revision: number, warning?: string, member_rules?: RulesNotice }} Renewal
  */
 
 export class Session {
@@ -60,6 +65,7 @@ export class Session {
   /** Open sockets by serial. @type {Map<number, Entry>} */
   sockets = new Map();
   topics = new Topics();
+  members = this.#newMembers();
   /** Asks for a request soon. */
   onChange = () => {};
   #calls;
@@ -117,17 +123,17 @@ export class Session {
   }
 
   get hasUnsent() {
-    return this.#unsent.size > 0 || this.topics.hasUnsent;
+    return this.#unsent.size > 0 || this.topics.hasUnsent || this.members.hasUnsent;
   }
 
   /** Longest pause before the next request, if nothing is unsent. */
   get pauseMs() {
-    return this.#pending.size > 0 ? RETRY_MS : this.#renewEveryMs;
+    return this.#pending.size > 0 ? RETRY_MS : Math.min(this.#renewEveryMs, this.members.retryInMs);
   }
 
   status() {
     const { state, cause } = this.health;
-    const changes = this.#unsent.size + this.topics.unsentCount + this.#inFlight.length;
+    const changes = this.#unsent.size + this.topics.unsentCount + this.members.unsentCount + this.#inFlight.length;
     return {
       state,
       healthy: state === 'connected' && performance.now() < this.#serveUntil,
@@ -161,6 +167,7 @@ export class Session {
     this.#ungranted.delete(serial);
     this.#toNotify.delete(entry);
     for (const name of entry.topics?.keys() ?? []) this.topics.remove(entry, name);
+    this.members.removeAll(entry);
 
     // A socket that comes and goes during an outage leaves nothing in the queue.
     if (!entry.anonymous) {
@@ -180,6 +187,7 @@ export class Session {
    */
   join(entry, name) {
     const membership = this.topics.add(entry, name);
+    this.members.update(entry, name);
     if (this.hasUnsent) this.onChange();
     return membership;
   }
@@ -192,9 +200,46 @@ export class Session {
   leave(entry, name) {
     if (!this.topics.remove(entry, name)) return false;
 
+    this.members.update(entry, name);
     this.resume(entry);
     if (this.hasUnsent) this.onChange();
     return true;
+  }
+
+  /**
+   * Notes that a socket enters a room of its framework, which a member rule covers.
+   * @param {Entry} entry
+   * @param {string} topic
+   */
+  enterRoom(entry, topic) {
+    entry.rooms ??= new Set();
+    entry.rooms.add(topic);
+
+    this.members.update(entry, topic);
+    if (this.hasUnsent) this.onChange();
+  }
+
+  /**
+   * @param {Entry} entry
+   * @param {string} topic
+   */
+  leaveRoom(entry, topic) {
+    if (!entry.rooms?.delete(topic)) return;
+
+    this.members.update(entry, topic);
+    this.resume(entry);
+    if (this.hasUnsent) this.onChange();
+  }
+
+  /** Forgets the member rules. The directory must have no member of the current session. */
+  forgetMemberRules() {
+    if (this.members.rules.version > 0) {
+      for (const entry of this.sockets.values()) {
+        entry.members = undefined;
+        entry.rooms = undefined;
+      }
+    }
+    this.members = this.#newMembers();
   }
 
   /**
@@ -297,7 +342,12 @@ export class Session {
     }
 
     const ops = this.#inFlight;
-    return { ops, seq: ops.length > 0 ? this.#seq : undefined, pending: [...this.#pending].slice(0, CHANGES_MAX) };
+    return {
+      ops,
+      seq: ops.length > 0 ? this.#seq : undefined,
+      pending: [...this.#pending].slice(0, CHANGES_MAX),
+      member_rules: this.members.rules.isOutdated || undefined,
+    };
   }
 
   /**
@@ -315,6 +365,7 @@ export class Session {
 
     if (answer.session !== this.id) this.#restart(answer.session);
     else if (batch) this.#apply(answer, batch);
+    this.members.learn(answer.member_rules);
     for (const request of answer.requests) this.release(request);
 
     // A socket without a grant gets the notice with that grant.
@@ -359,6 +410,17 @@ export class Session {
     this.#resumeAll();
   }
 
+  /** @returns {Members} */
+  #newMembers() {
+    return new Members(this.sockets, () => this.#isRegistering);
+  }
+
+  /** Whether a socket of an earlier session is neither granted nor waiting for another server. */
+  get #isRegistering() {
+    if (this.#ungranted.size > this.#pending.size) return true;
+    return [...this.#ungranted].some((serial) => !this.#pending.has(serial));
+  }
+
   #endOutage() {
     this.#cancelOutage?.();
     this.#cancelOutage = undefined;
@@ -371,6 +433,8 @@ export class Session {
     const operations = this.topics.take(CHANGES_MAX);
     this.#isRejoining &&= this.topics.hasUnsent;
     if (this.#isRejoining) return operations;
+
+    this.members.takeInto(operations, CHANGES_MAX);
 
     const max = operations.length + CHANGES_MAX;
     let bytes = 0;
@@ -424,7 +488,8 @@ export class Session {
       this.#inFlight = [];
       for (const [index, operation] of ops.entries()) {
         if ('serial' in operation) this.#settle(operation.serial, results[index] ?? {});
-        else this.#settleTopic(operation, results[index] ?? {});
+        else if ('topics' in operation) this.#settleTopic(operation, results[index] ?? {});
+        else if ('topic' in operation) this.#settleMember(operation, results[index] ?? {});
       }
     }
 
@@ -448,6 +513,7 @@ export class Session {
     this.#inFlight = [];
     this.#unsent.clear();
     this.topics.restart();
+    this.forgetMemberRules();
     this.#isRejoining = true;
 
     for (const entry of this.sockets.values()) {
@@ -483,6 +549,7 @@ export class Session {
       if (entry.served && !entry.granted) this.#toNotify.add(entry);
 
       entry.granted = true;
+      this.members.updateAll(entry);
       entry.served = true;
       entry.since = granted;
       entry.connection = this.#prefix + serial;
@@ -503,9 +570,36 @@ export class Session {
       return;
     }
 
-    const { refusal, misled } = this.topics.refuse(operation.topics[0], error);
+    const [name] = operation.topics;
+    const subscribers = [...this.topics.members(name)];
+    const { refusal, misled } = this.topics.refuse(name, error);
+    for (const entry of subscribers) this.members.update(entry, name);
+
     this.#log.refusal(`topic ${error.code}`, refusal);
     for (const { client } of misled) this.#log.guard(() => client.subscriptionsChanged?.(operation.topics, false));
+  }
+
+  /**
+   * A refusal undoes the new subscriptions of a member. Accepted ones and rooms stay.
+   * @param {MemberOperation} operation
+   * @param {Result} result
+   */
+  #settleMember(operation, { error }) {
+    if (!error || operation.op === 'leave_member') return this.members.confirm(operation);
+
+    const { topic, user } = operation;
+    const text = `${JSON.stringify(user)} is refused as a member of the topic ${JSON.stringify(topic)}: ${error.message}`;
+
+    for (const entry of this.members.refuse(operation)) {
+      const membership = entry.topics?.get(topic);
+      if (membership && !membership.isAccepted && !entry.rooms?.has(topic)) {
+        membership.refusal = this.#log.refusal('member', new SwitchboardError(error.code, text));
+        this.leave(entry, topic);
+      } else {
+        const effect = 'The socket keeps the topic, and lists of members are incomplete';
+        this.#log.refusal('unlisted member', new SwitchboardError(error.code, `${text}. ${effect}`));
+      }
+    }
   }
 
   /**
@@ -524,6 +618,14 @@ export class Session {
   #resumeAll() {
     for (const entry of this.#waiters.keys()) this.resume(entry);
   }
+}
+
+/**
+ * Whether a process of 0.4.0 refuses a request, because it knows no member rules.
+ * @param {Batch} batch
+ */
+export function needsMemberRules(batch) {
+  return batch.member_rules || batch.ops.some((operation) => 'topic' in operation || 'version' in operation);
 }
 
 /**

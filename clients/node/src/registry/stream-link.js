@@ -2,6 +2,7 @@
  * Way to the cluster for a process without a listener: the session stream. The link renews the
  * session on its current stream, and looks for another carrier while that stream is in doubt.
  */
+import { randomUUID } from 'node:crypto';
 import { Addresses, roundOver } from '../addresses.js';
 import { backoff } from '../cluster.js';
 import { json } from '../encoding.js';
@@ -45,7 +46,7 @@ const LOGGED_CLOSE_CODES = [1008, 1009, 4401];
  * @property {object} headers of the handshake
  * @property {string | Buffer | undefined} ca
  * @property {Dispatcher} dispatcher
- * @property {{ lease_ms: number }} identity fields that open a session
+ * @property {{ nonce: string, lease_ms: number }} identity fields that open a session
  * @property {number | undefined} reattachMs
  */
 
@@ -66,6 +67,8 @@ export class StreamLink {
   /** Index of the next URL. A random start spreads the processes over the gateways. */
   #next;
   #attachment = 0;
+  /** Nonce of a session that replaces one with members. @type {string | undefined} */
+  #nextNonce;
   #reconnects = 0;
   /** Stream of the latest attachment. @type {SessionStream | undefined} */
   #current;
@@ -260,6 +263,9 @@ export class StreamLink {
       const withinMs = this.#timeoutOfRound(REQUEST_MS);
       const sentAt = performance.now();
       await ask(stream, 'attach', body, withinMs, (answer) => this.#adopt(stream, answer, sentAt));
+
+      this.#identity.nonce = body.nonce;
+      this.#nextNonce = undefined;
     } catch (error) {
       stream.close();
       throw error;
@@ -273,10 +279,21 @@ export class StreamLink {
    */
   #nextAttachment(stream, endpoint) {
     const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id, arrays: true };
-    if ((stream.hello.version ?? 1) < 2) return body;
+    if (stream.isFirstVersion) return this.#session.members.hasSent ? { ...body, ...this.#startOver() } : body;
 
     const socket = stream.localAddress ?? new URL(endpoint.urlOf('/')).host;
     return { ...body, kinds: true, socket, reattach_ms: this.#reattachMs };
+  }
+
+  /**
+   * Fields that open a new session at a carrier through which the members of the current one could
+   * never leave. Throws while the lease leaves time to find another carrier.
+   */
+  #startOver() {
+    if (this.#session.mayLive) throw new SwitchboardError('unavailable', 'the gateway is too old for member rules');
+
+    this.#nextNonce ??= randomUUID();
+    return { session: undefined, nonce: this.#nextNonce };
   }
 
   /**
@@ -292,6 +309,7 @@ export class StreamLink {
     this.#isSyncFailing = false;
     if (this.#session.id) this.#reconnects++;
 
+    if (stream.isFirstVersion && !this.#session.members.hasSent) this.#session.forgetMemberRules();
     this.#session.renew(answer, sentAt);
     this.#sync();
     this.#pushes.use(stream);
@@ -386,7 +404,10 @@ export class StreamLink {
     else if (!isOutdated && this.#session.isOutage) this.#log.fault('unavailable', error);
 
     this.#schedule('retrying');
-    if (status !== 400 && status !== 413) this.#doubtSync();
+
+    // The former stream may have carried the first member while this one was attaching.
+    const isTooOld = this.#current?.isFirstVersion && this.#session.members.hasSent;
+    if (isTooOld || (status !== 400 && status !== 413)) this.#doubtSync();
   }
 
   #doubtSync() {

@@ -28,6 +28,7 @@ const LIMITS = `a topic has 1 to 128 bytes, in an app up to ${TOPIC_BYTES_MAX}, 
  * @property {Topic} topic
  * @property {number} claims requests for it that have not failed
  * @property {boolean} isEarly whether the application was told of it before the directory had it
+ * @property {boolean} isAccepted whether a request for it has succeeded, so that no limit ends it
  * @property {SwitchboardError} [refusal]
  */
 
@@ -98,7 +99,7 @@ export class Topics {
     let membership = entry.topics?.get(name);
     if (!membership) {
       const topic = this.#topics.get(name) ?? { name, members: new Set(), holders: 0, state: 'absent', version: 0 };
-      membership = { topic, claims: 0, isEarly: false };
+      membership = { topic, claims: 0, isEarly: false, isAccepted: false };
       this.#topics.set(name, topic);
       entry.topics ??= new Map();
       entry.topics.set(name, membership);

@@ -1,6 +1,6 @@
 /** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
 import { hold, writesOf } from './hold.js';
-import { JOIN_WITHIN_MS, roomOf, textOf } from './routes.js';
+import { JOIN_WITHIN_MS, roomOf, roomTopic, textOf } from './routes.js';
 
 /**
  * @import { Socket } from 'socket.io'
@@ -68,6 +68,7 @@ export class Member {
       this.#isExclusive = (options.policy ?? 'multi') !== 'multi';
       const defaults = { remote: socket.handshake.address, max: this.#isExclusive ? undefined : CONNECTIONS_MAX };
       this.#registration = registry.register(user, this, { ...defaults, ...options });
+      /** @type {Entry} */ (this.#registration).roomSource = this;
     }
 
     const registration = this.#registration;
@@ -75,6 +76,9 @@ export class Member {
     if (registration && !(await registry.mayServe(registration))) {
       return refusal(this.#closing?.reason ?? 'closed', registration.owner?.url);
     }
+
+    const listed = this.#enterCovered(socket.rooms);
+    if (listed) await listed;
 
     if (registration && this.#isExclusive) {
       socket.use((_, next) => {
@@ -92,9 +96,10 @@ export class Member {
 
     const closing = this.#closing;
     if (closing) queueMicrotask(() => this.close(closing.code, closing.reason));
-    if (this.#hub.routes.patterns.length === 0) return;
 
-    if (!this.#opening) this.#holdConfirmation();
+    const hasTargeted = this.#hub.routes.patterns.length > 0;
+    if (!hasTargeted && !this.#trackedEntry) return;
+    if (hasTargeted && !this.#opening) this.#holdConfirmation();
 
     // The rooms or the ID may have changed during the admission.
     const { rooms } = this.#socket;
@@ -113,26 +118,31 @@ export class Member {
   }
 
   /**
-   * Joins the topics of targeted rooms, and holds the packets for the client until then.
+   * Joins the topics of targeted rooms, and holds the packets for the client until then. The
+   * result also waits until the user is listed in the rooms that a member rule covers.
    * @param {Iterable<Room>} rooms
    * @returns {Promise<void> | undefined}
    */
   join(rooms) {
     if (this.#hasEnded) return undefined;
 
+    const listed = this.#enterCovered(rooms);
     const joins = this.#subscribe(rooms);
-    return joins.size > 0 ? this.#holdUntil(joins) : undefined;
+    if (joins.size === 0) return listed;
+
+    const joined = this.#holdUntil(joins);
+    return listed ? joined.then(() => listed) : joined;
   }
 
   /** @param {Room} room */
   leave(room) {
+    this.#leaveCovered(room);
+
     const topic = this.#topics.get(room);
     if (topic === undefined || !this.#registration) return;
 
     this.#topics.delete(room);
-    // The rooms 7 and "7" share a topic.
-    const twin = typeof room === 'string' ? Number(room) : textOf(room);
-    if (this.#topics.get(twin) !== topic) this.#hub.registry.leave(this.#registration, topic);
+    if (this.#topics.get(twinOf(room)) !== topic) this.#hub.registry.leave(this.#registration, topic);
   }
 
   /** @param {ReadonlySet<Room>} rooms */
@@ -140,6 +150,27 @@ export class Member {
     for (const room of this.#topics.keys()) {
       if (!rooms.has(room)) this.leave(room);
     }
+
+    const entry = this.#trackedEntry;
+    if (!entry?.rooms) return;
+
+    const kept = new Set(this.roomTopics(rooms));
+    for (const topic of entry.rooms) {
+      if (!kept.has(topic)) this.#hub.internals.session.leaveRoom(entry, topic);
+    }
+  }
+
+  /**
+   * Topics by which member rules know rooms, targeted or not.
+   * @param {Iterable<Room>} rooms
+   */
+  roomTopics(rooms = this.#socket.rooms) {
+    return Array.from(rooms, (room) => this.#topicOf(room));
+  }
+
+  /** @param {string} topic */
+  isOwnTopic(topic) {
+    return topic === this.#topicOf(this.#socket.id);
   }
 
   end() {
@@ -215,6 +246,46 @@ export class Member {
 
   get #isEarly() {
     return !this.#socket.connected && !this.#hasEnded;
+  }
+
+  /** Registration of an open socket with a user, while the app has member rules. */
+  get #trackedEntry() {
+    const { members, sockets } = this.#hub.internals.session;
+    if (members.rules.isEmpty || !this.#registration) return undefined;
+
+    const entry = sockets.get(this.#registration.serial);
+    return entry?.anonymous ? undefined : entry;
+  }
+
+  /** @param {Room} room */
+  #topicOf(room) {
+    return roomTopic(this.#socket.nsp.name, textOf(room));
+  }
+
+  /**
+   * @param {Iterable<Room>} rooms
+   * @returns {Promise<void> | undefined} wait for the directory, if a member rule needs one
+   */
+  #enterCovered(rooms) {
+    const entry = this.#trackedEntry;
+    if (!entry) return undefined;
+
+    const { session } = this.#hub.internals;
+    const topics = this.roomTopics(rooms).filter((topic) => session.members.rules.covers(topic));
+    for (const topic of topics) session.enterRoom(entry, topic);
+
+    const isDecided = () => session.isOutage || topics.every((topic) => session.members.isSettled(entry, topic));
+    return isDecided() ? undefined : session.until(entry, isDecided).then(() => {});
+  }
+
+  /** @param {Room} room */
+  #leaveCovered(room) {
+    const entry = this.#trackedEntry;
+    if (!entry?.rooms) return;
+
+    const twin = twinOf(room);
+    const keepsTwin = textOf(twin) === textOf(room) && this.#socket.rooms.has(/** @type {string} */ (twin));
+    if (!keepsTwin) this.#hub.internals.session.leaveRoom(entry, this.#topicOf(room));
   }
 
   /** @returns {Promise<void>} */
@@ -316,6 +387,14 @@ export class Member {
       socket.emit(event, data, resolve);
     });
   }
+}
+
+/**
+ * Room that may have the same topic as this one, as 7 and "7" do.
+ * @param {Room} room
+ */
+function twinOf(room) {
+  return typeof room === 'string' ? Number(room) : textOf(room);
 }
 
 /**

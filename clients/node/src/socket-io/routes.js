@@ -1,5 +1,6 @@
 /** Topics of namespaces and rooms, and the topics that a message is sent to. */
 import { createHash, randomBytes } from 'node:crypto';
+import { matchesAny } from '../patterns.js';
 import { EVENT } from './messages.js';
 
 /** @import { Room } from './messages.js' */
@@ -158,7 +159,7 @@ export function roomOf(nsp, topic) {
  * @param {string} nsp
  * @param {string} room
  */
-function roomTopic(nsp, room) {
+export function roomTopic(nsp, room) {
   if (nsp !== '/') return valid(`${nsp}#${room}`);
   return room.startsWith('$') ? hashed(room) : valid(room);
 }
@@ -184,26 +185,4 @@ function valid(name) {
 /** @param {string} name */
 function hashed(name) {
   return `#${createHash('sha256').update(name).digest('base64url')}`;
-}
-
-/**
- * @param {readonly string[][]} patterns each as the texts between its stars
- * @param {string} name
- */
-function matchesAny(patterns, name) {
-  return patterns.some((pieces) => {
-    const first = pieces[0] ?? '';
-    const last = pieces.at(-1) ?? '';
-    if (pieces.length === 1) return name === first;
-
-    let at = first.length;
-    for (let index = 1; index < pieces.length - 1; index++) {
-      const piece = pieces[index] ?? '';
-      at = name.indexOf(piece, at);
-      if (at < 0) return false;
-      at += piece.length;
-    }
-
-    return at + last.length <= name.length && name.startsWith(first) && name.endsWith(last);
-  });
 }

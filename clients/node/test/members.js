@@ -1,0 +1,112 @@
+/** Member rules: the methods of a service, a registry with a `deliverUrl`, and odd rooms. */
+import assert from 'node:assert/strict';
+import { createServer } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { test } from 'node:test';
+import { connect, listen, openReadyServer } from './socket-io-testbed.js';
+import { LIMIT, addClient, apis, connectClient, eventually, openRegistry, range, service } from './testbed.js';
+
+/** @import { TestContext } from 'node:test' */
+
+/**
+ * Sets a rule without a grace period, which ends with the test.
+ * @param {TestContext} t
+ * @param {string[]} topics
+ */
+function setRule(t, topics) {
+  t.after(() => service.deleteMemberRule('rooms'));
+  return service.setMemberRule('rooms', { topics, graceMs: 0 });
+}
+
+/**
+ * @param {string} topic
+ * @param {string[]} expected
+ */
+function listed(topic, expected) {
+  return eventually(async () => {
+    const { users, complete } = await service.topicUsers(topic);
+    assert.deepEqual({ users, complete }, { users: expected, complete: true });
+  });
+}
+
+/**
+ * @param {TestContext} t
+ * @param {import('node:http').RequestListener} handler
+ */
+function serve(t, handler) {
+  const server = createServer(handler);
+  t.after(() => server.close().closeAllConnections());
+  return listen(server);
+}
+
+test('a service sets a rule, reads all pages, and watches from their revision', LIMIT, async (t) => {
+  await assert.rejects(service.topicUsers('hall:1'), { code: 'conflict' });
+  const rule = { name: 'rooms', topics: ['hall:*'], graceMs: 0 };
+  assert.deepEqual(await setRule(t, rule.topics), rule);
+  assert.deepEqual(await service.memberRules(), [rule]);
+
+  const { registry } = openRegistry(t);
+  const users = range(1001).map((number) => `guest-${number}`);
+  await Promise.all(users.map((user) => registry.join(addClient(registry, user).registration, 'hall:1')));
+  await listed('hall:1', users.sort());
+  await eventually(async () => {
+    assert.deepEqual((await service.userTopics('guest-7')).topics, [{ topic: 'hall:1', connections: 1, member: true }]);
+  });
+
+  const { revision } = await service.topicUsers('hall:1');
+  await connectClient(registry, 'hall-ann', ['hall:2']);
+  await connectClient(registry, 'hall-bob', ['hall:1']);
+  for await (const event of await service.watch({ types: ['member.joined'], topic: 'hall:1', after: revision })) {
+    assert.equal(event.type === 'member.joined' && event.user, 'hall-bob');
+    break;
+  }
+
+  assert.equal(await service.deleteMemberRule('rooms'), true);
+  assert.equal(await service.deleteMemberRule('rooms'), false);
+});
+
+test('a registry with a deliverUrl has members, and passes by an address that refuses them', LIMIT, async (t) => {
+  await setRule(t, ['desk:*']);
+  let refusals = 0;
+  const refusing = await serve(t, async (request, response) => {
+    const body = await text(request);
+    if (body.includes('join_member')) {
+      refusals++;
+      return void response.writeHead(400).end('{"error":{"code":"bad_request","message":"unknown variant"}}');
+    }
+
+    const headers = { 'Content-Type': 'application/json' };
+    const answer = await fetch(`${apis[0]}${request.url}`, { method: request.method, headers, body });
+    response.writeHead(answer.status, headers).end(await answer.text());
+  });
+  const deliverUrl = await serve(t, (_, response) => void response.end('{}'));
+
+  const { registry } = openRegistry(t, { apis: [refusing, ...apis], deliverUrl });
+  const { registration } = await connectClient(registry, 'desk-ann', ['desk:1']);
+  await listed('desk:1', ['desk-ann']);
+  assert.ok(refusals > 0);
+
+  registry.unregister(registration);
+  await listed('desk:1', []);
+});
+
+test('the adapter lists rooms of middlewares, numbers and namespaces, but no targeted ID', LIMIT, async (t) => {
+  await setRule(t, ['*']);
+  const { io, url } = await openReadyServer(t, { targeted: '*' });
+  await connect(t, url, { user: 'io-ann', rooms: [7, '7'] });
+  const [socket] = /** @type {any} */ (io.sockets.sockets.values());
+  await listed('7', ['io-ann']);
+  await listed(socket.id, []);
+
+  socket.leave(7);
+  await socket.join('lobby');
+  await listed('lobby', ['io-ann']);
+  await listed('7', ['io-ann']);
+
+  socket.leaveAll();
+  for (const topic of ['7', 'lobby']) await listed(topic, []);
+
+  io.of('/chat').on('connection', (other) => other.join('lobby'));
+  await connect(t, `${url}/chat`, { user: 'io-bob' });
+  await listed('/chat#lobby', ['io-bob']);
+});
