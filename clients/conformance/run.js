@@ -12,16 +12,17 @@ const GROUPS = new Map([
   ['faults', [...FAULTS.keys()]],
 ]);
 
-const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [GROUP|CASE...]
+const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [--released PATH] [GROUP|CASE...]
 Groups: ${[...GROUPS.keys()].join(' ')}
 Cases: ${[...CASES.keys()].join(' ')}`;
 
 /** Failed cases after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
-const { program, server, beside, names } = readArguments();
+const { program, server, beside, released, names } = readArguments();
 const stopsNodes = names.some((name) => MINORITY.has(name));
-const testbed = await Testbed.create(program, server, { poolCommand: beside, stopsNodes });
+const cluster = { limitsMembers: names.includes('member-limit'), releasedProgram: released };
+const testbed = await Testbed.create(program, server, { poolCommand: beside, stopsNodes, cluster });
 const hasPassed = await runAll(testbed, names).catch((error) => report('the cluster', error, testbed));
 await testbed.close();
 // Writes to a pipe are synchronous on Linux, so no output is lost.
@@ -34,6 +35,7 @@ function readArguments() {
         program: { type: 'string' },
         server: { type: 'string' },
         beside: { type: 'string' },
+        released: { type: 'string' },
         help: { type: 'boolean' },
       },
       allowPositionals: true,
@@ -48,8 +50,8 @@ function readArguments() {
     const unknown = chosen.find((name) => !CASES.has(name));
     if (unknown !== undefined) throw new Error(`there is no case ${unknown}`);
 
-    const names = chosen.length > 0 ? chosen : [...CASES.keys()];
-    return { program: values.program, server: values.server, beside: values.beside, names };
+    const names = chosen.length > 0 ? chosen : [...GROUPS.values()].flat();
+    return { program: values.program, server: values.server, beside: values.beside, released: values.released, names };
   } catch (error) {
     console.error(`${cause(error)}\n${USAGE}`);
     process.exit(1);
@@ -96,5 +98,6 @@ async function runCase(testbed, name) {
     return false;
   } finally {
     trial.end();
+    await trial.cleanUp();
   }
 }

@@ -4,6 +4,7 @@ import * as carriers from './carriers.js';
 import * as control from './control.js';
 import * as delivery from './delivery.js';
 import * as ledger from './ledger.js';
+import * as members from './members.js';
 import * as mistakes from './mistakes.js';
 import * as monitoring from './monitoring.js';
 import * as operators from './operators.js';
@@ -51,6 +52,12 @@ export const STEADY = new Map([
   ['awkward-payloads', payloads.awkwardPayloads],
   ['wrong-key', mistakes.wrongKey],
   ['apps', control.apps],
+  ['members', members.firstAndLast],
+  ['member-rules', members.lateAndRemovedRule],
+  ['member-reload', members.reload],
+  ['member-refused', members.refusedRegistration],
+  ['member-names', members.hostileNames],
+  ['member-limit', members.limit],
   ['drained-carriers', operators.drainedCarriers],
 ]);
 
@@ -78,9 +85,20 @@ export const FAULTS = new Map([
   ['killed-carrier', carriers.killedCarrier],
   ['frozen-carrier', carriers.frozenCarrier],
   ['paused-carrier', ledger.pausedCarrier],
+  ['member-carrier', members.changeOfCarrier],
+  ['member-sessions', members.endsOfSessions],
   ['frozen-worker', workers.frozenWorker],
   ['killed-worker', workers.killedWorker],
   ['shutdown', workers.shutdown],
 ]);
 
-export const CASES = new Map([...STEADY, ...MINORITY, ...FAULTS]);
+/**
+ * Cases that need a part of 0.4.0, and run only by their names.
+ * @type {Map<string, Case>}
+ */
+const WITH_RELEASE = new Map([
+  ['member-old-carrier', members.releasedCarrier],
+  ['member-old-registry', members.releasedRegistry],
+]);
+
+export const CASES = new Map([...STEADY, ...MINORITY, ...FAULTS, ...WITH_RELEASE]);

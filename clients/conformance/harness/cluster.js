@@ -9,6 +9,12 @@ import { LEASE_MS, eventually, scaled } from './time.js';
 /** Largest payload of a push. */
 export const PUSH_BYTES_MAX = 65_536;
 
+/** Memberships of each app, in a run that tests their limit. */
+export const MEMBERSHIPS_MAX = 30;
+
+/** Gateway that runs the released program, in a run that has one. */
+export const RELEASED_GATEWAY = 'gw-3';
+
 /** Variables of the suite, without the caller's own settings of Switchboard. */
 export const ENVIRONMENT = Object.fromEntries(
   Object.entries(process.env).filter(([variable]) => !/^SWITCHBOARD_(?!LOG$)/.test(variable)),
@@ -20,11 +26,18 @@ const NUMBERS = [1, 2, 3];
 
 /** @typedef {{ process: Process, api: string }} Member */
 
+/**
+ * @typedef {object} ClusterOptions
+ * @property {boolean} [limitsMembers] whether `MEMBERSHIPS_MAX` applies
+ * @property {string} [releasedProgram] program of `RELEASED_GATEWAY`
+ */
+
 export class Cluster {
   /** Key with all rights. */
   key = `swk_${randomBytes(32).toString('base64url')}`;
   #tokenSecret = randomBytes(32).toString('base64url');
   #program;
+  #releasedProgram;
   #folder;
 
   /**
@@ -33,9 +46,11 @@ export class Cluster {
    * @param {string} network
    * @param {string} folder
    * @param {number} nodeCount
+   * @param {ClusterOptions} [options]
    */
-  constructor(program, network, folder, nodeCount) {
+  constructor(program, network, folder, nodeCount, { limitsMembers, releasedProgram = program } = {}) {
     this.#program = program;
+    this.#releasedProgram = releasedProgram;
     this.#folder = folder;
     writeFileSync(join(folder, 'cluster.secret'), randomBytes(32).toString('base64url'), { mode: 0o600 });
     writeFileSync(join(folder, 'first.key'), this.key, { mode: 0o600 });
@@ -50,6 +65,7 @@ export class Cluster {
         'first-key-file': join(folder, 'first.key'),
         election: `${scaled(300)}ms-${scaled(600)}ms`,
         heartbeat: `${scaled(100)}ms`,
+        ...(limitsMembers && { 'memberships-max': MEMBERSHIPS_MAX }),
       }),
     );
     this.gateways = NUMBERS.map((number) =>
@@ -130,8 +146,9 @@ export class Cluster {
       'push-bytes-max': `${PUSH_BYTES_MAX}B`,
       ...settings,
     }).map(([flag, value]) => `--${flag}=${value}`);
+    const program = name === RELEASED_GATEWAY ? this.#releasedProgram : this.#program;
     return {
-      process: new Process(name, [this.#program, role, ...flags], ENVIRONMENT, this.#folder),
+      process: new Process(name, [program, role, ...flags], ENVIRONMENT, this.#folder),
       api: `http://${host}:${PORTS.api}`,
     };
   }

@@ -51,6 +51,53 @@ export class Service {
     return new Service(this.#api, this.#key, app);
   }
 
+  get #headers() {
+    return { Authorization: `Bearer ${this.#key}`, ...(this.#app && { 'Switchboard-App': this.#app }) };
+  }
+
+  /**
+   * Opens a watch, and returns a list that grows by its events.
+   * @param {string} query
+   * @param {AbortSignal} signal ends the watch
+   */
+  async watch(query, signal) {
+    const headers = { ...this.#headers, Accept: 'application/x-ndjson' };
+    const outgoing = request(`${this.#api}/v1/watch?${query}`, { headers, signal });
+    const [response] = await once(outgoing.on('error', () => {}).end(), 'response');
+    if (response.statusCode !== 200) assert.fail(`the watch ${query} gets ${await text(response)}`);
+
+    /** @type {{ type: string, topic?: string, user?: string }[]} */
+    const events = [];
+    let rest = '';
+    response.on('error', () => {});
+    response.setEncoding('utf8').on('data', (/** @type {string} */ chunk) => {
+      const lines = `${rest}${chunk}`.split('\n');
+      rest = lines.pop() ?? '';
+      events.push(...lines.filter(Boolean).map((line) => JSON.parse(line)));
+    });
+    return events;
+  }
+
+  /**
+   * Members of a topic that a member rule covers.
+   * @param {string} topic
+   * @returns {Promise<{ users: string[], complete: boolean, unknown: string[] }>}
+   */
+  async users(topic) {
+    const { users, complete, unknown } = await this.get(`/v1/topics/${encodeURIComponent(topic)}/users`);
+    return { users: users.sort(), complete, unknown };
+  }
+
+  /**
+   * Waits until the list of a topic is complete, and has exactly these members.
+   * @param {string} topic
+   * @param {string[]} users
+   */
+  listsUsers(topic, users) {
+    const expected = { users: [...users].sort(), complete: true, unknown: [] };
+    return becomes(`the list of users of ${topic}`, () => this.users(topic), expected);
+  }
+
   /**
    * Sends a request once.
    * @param {string} method
@@ -60,12 +107,7 @@ export class Service {
    * @returns {Promise<Response>}
    */
   async attempt(method, path, body, { headers, signal } = {}) {
-    const app = this.#app ? { 'Switchboard-App': this.#app } : {};
-    const outgoing = request(this.#api + path, {
-      method,
-      headers: { Authorization: `Bearer ${this.#key}`, ...app, ...headers },
-      signal,
-    });
+    const outgoing = request(this.#api + path, { method, headers: { ...this.#headers, ...headers }, signal });
     const timer = setTimeout(() => outgoing.destroy(new Error(`no response in ${PATIENCE_MS} ms`)), PATIENCE_MS);
     const json = typeof body === 'object' ? JSON.stringify(body) : body;
     try {

@@ -17,6 +17,7 @@ import { LEASE_MS, eventually } from './time.js';
  * @typedef {object} TestbedOptions
  * @property {boolean} stopsNodes whether a case may stop directory nodes
  * @property {string} [poolCommand] another command for the server `pool`
+ * @property {import('./cluster.js').ClusterOptions} [cluster]
  */
 
 /** App of the server `tenant`. */
@@ -64,7 +65,7 @@ export class Testbed {
    * @param {string} network
    * @param {TestbedOptions} options
    */
-  constructor(program, command, network, { stopsNodes, poolCommand = command }) {
+  constructor(program, command, network, { stopsNodes, poolCommand = command, cluster }) {
     this.#network = network;
     this.#program = program;
     this.#command = command;
@@ -72,7 +73,7 @@ export class Testbed {
 
     // The libraries talk only to gateways, and one node takes a third of the CPU time.
     const nodeCount = stopsNodes || process.env.SWITCHBOARD_TEST_LONG ? 3 : 1;
-    this.cluster = new Cluster(program, network, this.folder, nodeCount);
+    this.cluster = new Cluster(program, network, this.folder, nodeCount, cluster);
     this.relay = new Relay(`${network}.${BYTES.relay}`, this.cluster.gateway('gw-1').api);
   }
 

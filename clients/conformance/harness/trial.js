@@ -34,6 +34,8 @@ export class Trial {
   #clients = [];
   #ending = new AbortController();
   #slowestReadMs = 0;
+  /** @type {(() => unknown)[]} */
+  #cleanups = [];
 
   /** @param {Testbed} testbed */
   constructor(testbed) {
@@ -130,6 +132,18 @@ export class Trial {
     const sessions = gateways.map(({ epoch }) => `s-${epoch}`);
     const ended = this.#clients.find(({ session }) => session && !sessions.includes(session));
     return ended && new Stall(`${ended.session} ended while a read took up to ${Math.round(this.#slowestReadMs)} ms`);
+  }
+
+  /**
+   * Notes a step that undoes a change of the testbed, also after a failure.
+   * @param {() => unknown} cleanup
+   */
+  defer(cleanup) {
+    this.#cleanups.push(cleanup);
+  }
+
+  async cleanUp() {
+    for (const cleanup of this.#cleanups.splice(0).reverse()) await cleanup();
   }
 
   end() {

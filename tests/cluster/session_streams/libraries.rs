@@ -18,12 +18,12 @@ const LIMIT: Duration = Duration::from_secs(300);
 const RELEASE: &str = "bd4421c0";
 
 /// Cases of the gate for a released registry.
-const SHORT_CASES: &str = "welcome join newest-wins empty-cluster";
+const SHORT_CASES: &str = "welcome join newest-wins empty-cluster member-old-registry";
 
 /// Cases that a released registry passes, without those that only wait for leases and timeouts.
 const RELEASED_CASES: &str = "workers welcome session payloads filters repeats order join leave queries subscribe \
     topic-lists published churn newest-wins oldest-wins kick ban drain calls call-ends server-calls limits apps \
-    empty-cluster rolling-restart killed-carrier lost-majority shutdown";
+    empty-cluster rolling-restart killed-carrier lost-majority member-old-registry shutdown";
 
 /// Cases in which two servers push to each other, call each other, or contend for a user.
 const FLEET_CASES: &str =
@@ -71,13 +71,17 @@ impl Library {
     }
 
     /// Runs today's registry with the released program. The case `apps` has a server with settings
-    /// that this program lacks.
+    /// that this program lacks. Then that program is one gateway of a cluster with member rules.
     async fn attach_to_the_release(&self) {
         let Some(program) = released_program(RELEASE) else {
             return;
         };
         if let Some(suite) = self.suite().await {
             pass_cases_with(&program, &suite, &["--server", self.server], "apps").await;
+
+            let released = program.to_str().unwrap();
+            let arguments = ["--server", self.server, "--released", released];
+            pass_cases(&suite, &arguments, "member-old-carrier").await;
         }
     }
 

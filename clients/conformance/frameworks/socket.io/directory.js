@@ -1,7 +1,7 @@
 /** Checks of what Redis can't do. */
 import assert from 'node:assert/strict';
 import { PATIENCE_MS, becomes, eventually } from '../../harness/time.js';
-import { Stage } from './stage.js';
+import { PREFIXES, SERVERS, Stage } from './stage.js';
 
 /** @import { Check } from '../engine/framework.js' */
 
@@ -66,6 +66,35 @@ export async function targeting(fleet) {
   await fleet.service.request('POST', `${path}/push`, { event: 'news', data: 1 });
   await stage.client('b2').inbox.until('gets the push', (messages) => messages.length > 0);
   assert.deepEqual(await stage.settle('a push', 'b'), { b1: [['news', 1]], b2: [['news', 1]] });
+}
+
+/**
+ * A member rule covers the rooms of sockets with a user, targeted or not, except those of IDs.
+ * @type {Check}
+ */
+export async function members(fleet) {
+  const { service } = fleet;
+  const stage = await Stage.open(fleet);
+  const rooms = PREFIXES.map((prefix) => fleet.name(`${prefix}room`));
+  const allHave = async (/** @type {string[]} */ ...names) => {
+    const users = names.map((name) => stage.userPrefix + name);
+    for (const room of rooms) await service.listsUsers(room, users);
+  };
+  await stage.join({ a1: rooms, a2: rooms });
+
+  fleet.defer(() => service.request('DELETE', '/v1/member-rules/all', undefined, 404));
+  await service.request('PUT', '/v1/member-rules/all', { topics: ['*'], grace_ms: 0 });
+  // A registration brings the rule to a server before its next renewal.
+  await Promise.all(SERVERS.map((server) => stage.connect(`${server}3`)));
+  await allHave('a1');
+  for (const name of ['a1', 'a3']) await service.listsUsers(stage.client(name).id, []);
+
+  await stage.join({ b1: rooms, c1: rooms });
+  await allHave('a1', 'b1', 'c1');
+
+  await stage.at('b', ({ io, socket }, rooms) => io.in(socket('b1').id).socketsLeave(rooms), rooms);
+  await stage.disconnect('a1');
+  await allHave('c1');
 }
 
 /**

@@ -43,9 +43,14 @@ export default {
     'odd-numbers': broadcasts.oddNumbers,
     'odd-rooms': broadcasts.oddRooms,
   },
-  unreleased: ['join-together', 'leave-all', 'odd-numbers', 'odd-rooms'],
+  unreleased: ['join-together', 'leave-all', 'odd-numbers', 'odd-rooms', 'members'],
   random,
-  checks: { users: directory.users, refusals: directory.refusals, targeting: directory.targeting },
+  checks: {
+    users: directory.users,
+    refusals: directory.refusals,
+    targeting: directory.targeting,
+    members: directory.members,
+  },
   connect,
   faultRooms: ['t:room', 'room'],
   faults: {
