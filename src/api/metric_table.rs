@@ -152,7 +152,7 @@ pub(crate) const METRICS: &[Metric] = &[
             "limit=push_bytes_max|push_items_max|push_users_max|open_calls|open_pushes",
             "limit=connections_max|connections_per_address_max|handshakes_max|connect_timeout|max",
             "limit=frame_bytes_max|messages_per_second|outbox|pong_timeout|subscriptions_max",
-            "limit=publish_bytes|publish_rate|open_publishes",
+            "limit=publish_bytes|publish_rate|open_publishes|memberships_max",
         ]),
     counter(SERVERS, "switchboard_undecodable_frames_total", "Frames of other processes that can't be decoded, by stream.")
         .by(&["stream=hello|control|watch|link|queries"])

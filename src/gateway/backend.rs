@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History};
-use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
+use switchboard_directory::{
+    ApiKey, Apps, Epoch, KeyHash, MemberRules, Members, Revision, Session,
+};
 use switchboard_peer::Directory;
 use switchboard_push::carrier::Carrier;
 use switchboard_push::storage::store::MessageStore;
@@ -97,6 +99,10 @@ impl Backend for GatewayBackend {
 
     fn apps(&self) -> Apps {
         self.directory.apps().current()
+    }
+
+    fn member_rules(&self) -> Arc<MemberRules> {
+        self.directory.member_rules().current()
     }
 
     fn access_changes(&self) -> watch::Receiver<()> {

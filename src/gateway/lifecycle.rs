@@ -500,6 +500,7 @@ impl Parts {
             commands: commands_out,
             session: session_out,
             fenced,
+            member_rules: directory.member_rules().follow(),
         };
         let registrar = Registrar::new(
             directory.clone(),

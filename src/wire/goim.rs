@@ -25,6 +25,11 @@ pub fn user_of_key(key: &str) -> Option<String> {
     (!key.is_empty() && is_user(&user)).then_some(user)
 }
 
+/// Whether a user id stands for a key.
+pub fn is_user_of_key(user: &str) -> bool {
+    user.starts_with(KEY_PREFIX)
+}
+
 /// Topic of a room.
 pub fn topic_of_room(kind: &str, room: &str) -> String {
     format!("{kind}://{room}")

@@ -2,13 +2,14 @@
 
 mod calls;
 mod detached;
+mod members;
 mod queue;
 mod streams;
 mod timeouts;
 mod topics;
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use switchboard_directory::limits::CODE_SUPERSEDED;
@@ -187,6 +188,8 @@ pub(crate) struct Handle {
     context: Arc<ConnectionContext>,
     serial: AtomicU64,
     opened_ms: ShortMillis,
+    /// See [`Self::is_present`].
+    is_present: AtomicBool,
     /// Trace context of the client's handshake, for requests to the services of the operator.
     pub(crate) trace: Option<Arc<Trace>>,
     heartbeat: ClientHeartbeat,
@@ -205,6 +208,7 @@ impl Handle {
             owner: None,
             serial: AtomicU64::new(0),
             opened_ms: ShortMillis::new(now_ms),
+            is_present: AtomicBool::new(false),
             trace: None,
             heartbeat: ClientHeartbeat::new(now_ms, context.heartbeat),
             context,

@@ -74,6 +74,14 @@ impl SubscriptionError {
         )
     }
 
+    /// The directory takes no further member in the app of the client.
+    pub(crate) fn too_many_memberships() -> Self {
+        Self::temporary(
+            "limit",
+            "the app has reached its limit of memberships (--memberships-max)",
+        )
+    }
+
     /// The gateway has reached the limit of topics that the directory accepts from one gateway.
     pub(crate) fn too_many_topics() -> Self {
         Self::temporary(

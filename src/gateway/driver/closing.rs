@@ -6,7 +6,7 @@ use switchboard_directory::Reason;
 use switchboard_wire::close::{self, CloseCode};
 use tokio_tungstenite::tungstenite::Utf8Bytes;
 
-use super::{Connection, Driver, Protocol, Step};
+use super::{Connection, Driver, Protocol, Step, members};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::reason_of;
 use crate::connection::outbox::is_rejection;
@@ -97,6 +97,10 @@ impl<T: Transport> Connection<'_, T> {
             driver.metrics().turned_away(turned_away(&end));
         }
 
+        if !self.is_announced || !members::stays_member(&self.handle, &end) {
+            self.handle.set_present(false);
+        }
+
         // All registrations stop first, because an unregistration may wait for the registrar.
         let registrations: Vec<_> = self.registrations().cloned().collect();
         for registration in &registrations {
@@ -145,7 +149,7 @@ fn rejection_code(end: &DisconnectCause) -> Option<u16> {
 
 /// Whether the client may resume. Clients that must not reconnect may not, with one exception: a
 /// superseded client may, because its own reconnect may have taken its place.
-fn resume_policy(end: &DisconnectCause) -> ResumePolicy {
+pub(super) fn resume_policy(end: &DisconnectCause) -> ResumePolicy {
     let number = match end {
         DisconnectCause::Gone(None) => return ResumePolicy::Yes,
         DisconnectCause::Gone(Some(code)) if *code == WILL_RESUME || is_rejection(*code) => {

@@ -8,11 +8,13 @@
 //!
 //! - `newcomer`: a client before it is identified; `connection`: afterwards
 //! - `aliases`: further names of a client; `user_limit`: dead connections in its way
+//! - `members`: the beginning and the end of a client's memberships
 //! - `writing`: bursts and their results; `closing`: the end; `revocations`: revoked tokens
 
 mod aliases;
 pub(crate) mod closing;
 mod connection;
+mod members;
 mod newcomer;
 mod protocol;
 pub(crate) mod revocations;

@@ -167,6 +167,16 @@ impl<T: Transport> Connection<'_, T> {
             // For later revocations the gateway finds the connection by its user.
             driver.check_token(&self.handle)?;
 
+            // A client that resumes is a member here before its old gateway lets go of it.
+            let is_new = burst.grant_notice.is_some_and(|notice| notice.is_welcome());
+            if is_new
+                && !registration.is_alias()
+                && let Some(refusal) = driver.admit_member(&registration).await?
+            {
+                registration.record_unknown_topics();
+                burst.replies.push(Reply::Refusal(None, refusal));
+            }
+
             if let Some(notice) = burst.grant_notice
                 && self
                     .listed()

@@ -16,6 +16,8 @@
 //! in the watch the registrar repeats the registration, which changes nothing and gets the present
 //! state. A registration that has waited long displaces nobody, see [`takeovers`].
 
+mod members;
+mod missing_members;
 mod takeovers;
 #[cfg(test)]
 mod tests;
@@ -28,14 +30,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_directory::{
-    Batch, BatchDone, BatchRefused, ConnectionId, Epoch, Op, OpOutcome, OpRefused, Policy, Reason,
-    Register, Release, Serial, limits,
+    Batch, BatchDone, BatchRefused, ConnectionId, Epoch, MemberRules, Op, OpOutcome, OpRefused,
+    Policy, Reason, Register, Release, Serial, limits,
 };
 use switchboard_runtime::random;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{Answer, Failure};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -47,6 +50,7 @@ use crate::connection::reply::SubscriptionError;
 use crate::session::subscription::UnconfirmedSubscription;
 use crate::settings::RegistrarLimits;
 use crate::table::ConnectionTable;
+use members::Members;
 use takeovers::Takeovers;
 use topics::{TopicJoins, TopicOps};
 
@@ -96,6 +100,8 @@ pub(crate) struct RegistrarChannels {
     pub(crate) session: watch::Receiver<Option<Epoch>>,
     /// Session that is over according to the directory, for the session keeper.
     pub(crate) fenced: watch::Sender<Epoch>,
+    /// Member rules, from the watch of the directory.
+    pub(crate) member_rules: watch::Receiver<Arc<MemberRules>>,
 }
 
 /// Registrar of a gateway.
@@ -113,6 +119,7 @@ pub(crate) struct Registrar<A> {
     repeats: VecDeque<Arc<Handle>>,
     unregisters: VecDeque<Unregistration>,
     joins: TopicJoins,
+    members: Members,
     takeovers: Takeovers,
     waiting_since: Option<Instant>,
     under_way: VecDeque<SentBatch>,
@@ -176,6 +183,7 @@ impl<A: DirectoryClient> Registrar<A> {
             repeats: VecDeque::new(),
             unregisters: VecDeque::new(),
             joins: TopicJoins::default(),
+            members: Members::default(),
             takeovers: Takeovers::default(),
             waiting_since: None,
             under_way: VecDeque::new(),
@@ -188,19 +196,24 @@ impl<A: DirectoryClient> Registrar<A> {
 
     /// Runs until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
+        self.adopt_rules();
         self.session_changed();
         let table = Arc::clone(&self.table);
 
         loop {
             self.give_up_late();
+            self.advance_members();
             self.send_what_is_due().await;
             self.probe();
             self.notify_idle();
 
             let wake_at = self.wake_at();
+            let can_scan = self.can_scan();
             tokio::select! {
                 () = stop.cancelled() => return,
                 Ok(()) = self.channels.session.changed() => self.session_changed(),
+                Ok(()) = self.channels.member_rules.changed() => self.adopt_rules(),
+                () = yield_now(), if can_scan => {}
                 Some((seq, result)) = self.asked.next() => self.answered(seq, result),
                 Some(command) = self.channels.commands.recv() => {
                     self.take(command);
@@ -224,7 +237,7 @@ impl<A: DirectoryClient> Registrar<A> {
         match command {
             RegistrarCommand::Register(handle) => self.register(handle),
             RegistrarCommand::RegisterWith(handle, topics) => self.register_with(&handle, topics),
-            RegistrarCommand::Subscribe(subscribe) => self.subscribed(*subscribe),
+            RegistrarCommand::Subscribe(subscribe) => self.subscribe_as_member(*subscribe),
             RegistrarCommand::Unregister(handle, reason, done) => {
                 self.unregister(&handle, reason, done)
             }
@@ -313,6 +326,9 @@ impl<A: DirectoryClient> Registrar<A> {
 
     fn unregister(&mut self, handle: &Arc<Handle>, reason: Reason, done: oneshot::Sender<()>) {
         self.table.leave_topics(handle.serial());
+        if !handle.is_present() {
+            self.table.subscriptions().end_memberships(handle.serial());
+        }
         self.take_emptied();
 
         // If the directory has nothing to remove, dropping `done` releases the caller.
@@ -356,7 +372,9 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn queued(&self) -> usize {
-        self.registers.len() + self.repeats.len() + self.unregisters.len() + self.joins.queued()
+        let connections = self.registers.len() + self.repeats.len() + self.unregisters.len();
+        let reports = usize::from(self.members.due_report().is_some());
+        connections + self.joins.queued() + self.joins.queued_memberships() + reports
     }
 
     fn wake_at(&self) -> Option<Instant> {
@@ -375,6 +393,7 @@ impl<A: DirectoryClient> Registrar<A> {
             .map(|since| since + self.limits.batch_wait)
             .into_iter()
             .chain(late_at)
+            .chain(self.members.retry_at)
             .min()
     }
 
@@ -578,6 +597,8 @@ impl<A: DirectoryClient> Registrar<A> {
                 other => unexpected_outcome(handle, other),
             };
 
+            handle.first_registration().set_present(false);
+
             // Closed first: a connection that is not in the table has stopped, or is about to.
             handle.close(close_reason);
             self.table.leave(handle);
@@ -649,6 +670,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.repeats.clear();
         self.unregisters.clear();
         self.joins.forget();
+        self.members.forget();
         self.waiting_since = None;
         self.resend_at = None;
         self.failures = 0;
@@ -667,6 +689,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.epoch = Some(epoch);
         self.table.add_epoch(epoch);
         self.join_all();
+        self.members.begin_session(self.last_serial);
         self.note_wait();
 
         self.registers = self
@@ -700,7 +723,7 @@ impl<A: DirectoryClient> Registrar<A> {
     fn notify_idle(&mut self) {
         let is_done =
             self.queued() == 0 && self.takeovers.held.is_empty() && self.under_way.is_empty();
-        if self.epoch.is_none() || is_done {
+        if self.epoch.is_none() || (is_done && !self.can_scan()) {
             for waiter in self.idle.drain(..) {
                 let _ = waiter.send(());
             }

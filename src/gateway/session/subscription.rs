@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::Revision;
 use tokio::sync::oneshot;
 
+use super::requests::Commit;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError};
 use crate::recovery::cursors::Request;
@@ -34,6 +35,9 @@ pub(crate) struct UnconfirmedSubscription {
     pub(crate) added: Vec<Arc<str>>,
     /// Request that has begun the streams of stored topics.
     pub(crate) streams: Option<Request>,
+    /// Whether a new client asks for the memberships of its first topics. Then the limit of
+    /// memberships ends only the subscriptions that exceed it.
+    pub(crate) is_admission: bool,
     requester: Requester,
     on_success: Option<OnSuccess>,
 }
@@ -67,6 +71,7 @@ impl UnconfirmedSubscription {
                 topics,
                 added,
                 streams: None,
+                is_admission: false,
                 requester,
                 on_success: None,
             }),
@@ -113,6 +118,21 @@ impl UnconfirmedSubscription {
         let (result, commit) = oneshot::channel();
         let subscription = Self::enter(table, handle, topics, Requester::Service(result))?;
         Ok((subscription, commit))
+    }
+
+    /// Asks for the memberships of subscriptions that exist. The receiver yields the result.
+    pub(crate) fn of_existing(handle: Arc<Handle>, topics: Vec<Arc<str>>) -> (Self, Commit) {
+        let (result, commit) = oneshot::channel();
+        let subscription = Self {
+            handle,
+            topics,
+            added: Vec::new(),
+            streams: None,
+            is_admission: false,
+            requester: Requester::Service(result),
+            on_success: None,
+        };
+        (subscription, commit)
     }
 
     /// Sends the result to the client or service that made the request.

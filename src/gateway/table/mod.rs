@@ -2,6 +2,7 @@
 //! is the authority on the sockets of this gateway.
 
 mod draining;
+mod members;
 pub(super) mod subscriptions;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use crate::connection::handle::Handle;
 use crate::recovery::detached::DetachedClients;
 use crate::recovery::late_broadcasts::LateBroadcasts;
 use draining::DrainingClients;
+use members::OtherUsers;
 use subscriptions::Subscriptions;
 
 /// Connections by serial, from the request for their registration until their socket is closed.
@@ -46,6 +48,8 @@ pub(super) struct Profile {
     pub(super) status: Option<Arc<str>>,
     /// Earlier connection that this one has resumed.
     pub(super) replaces: Option<ConnectionId>,
+    /// Users of a Pusher client beside its first one.
+    pub(super) other_users: Option<Arc<OtherUsers>>,
 }
 
 impl ConnectionTable {

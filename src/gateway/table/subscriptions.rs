@@ -8,6 +8,8 @@
 //! the subscribers of a topic, which costs the same for one and for a million. A connection without
 //! topics has no entry.
 
+mod memberships;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -16,6 +18,8 @@ use switchboard_directory::Serial;
 use switchboard_push::view::Waiters;
 use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
+
+pub(crate) use memberships::is_rule_membership;
 
 /// Maximum number of subscribers in a plain list. Most topics have few, and a node of the set has
 /// room for 64.
@@ -36,8 +40,12 @@ pub(crate) struct Subscriptions {
 struct State {
     by_topic: HashMap<Arc<str>, Topic, Hashing>,
     by_connection: HashMap<Serial, Vec<Arc<str>>, Hashing>,
-    /// Topics of memberships, each with the number of its clients. No message goes to them.
-    memberships: HashMap<Arc<str>, usize, Hashing>,
+    /// Memberships in presence channels. No message goes to the topic of a membership.
+    channel_memberships: memberships::Holders,
+    /// Memberships of member rules. They can be many, so no list of all topics has them.
+    rule_memberships: memberships::Holders,
+    /// Membership of a rule that a subscription holds, by connection and topic.
+    membership_of: HashMap<(Serial, Arc<str>), Arc<str>, Hashing>,
     /// Number of subscriptions of all connections.
     count: usize,
     /// Latest version of any topic. All topics share this counter, so no version comes back.
@@ -181,30 +189,6 @@ impl Subscriptions {
         self.notify_left(&held, emptied);
     }
 
-    /// Adds a client to the topic of a membership. The registrar still has to join it.
-    pub(crate) fn hold(&self, membership: &Arc<str>) {
-        *self
-            .state()
-            .memberships
-            .entry(Arc::clone(membership))
-            .or_default() += 1;
-    }
-
-    /// Removes a client from the topic of a membership.
-    pub(crate) fn release(&self, membership: Arc<str>) {
-        let mut state = self.state();
-        let Some(clients) = state.memberships.get_mut(&membership) else {
-            return;
-        };
-
-        *clients -= 1;
-        if *clients == 0 {
-            state.memberships.remove(&membership);
-            state.emptied.insert(membership);
-            self.left.notify_one();
-        }
-    }
-
     /// Current subscribers of a topic.
     pub(crate) fn of(&self, topic: &str) -> Subscribers {
         self.state()
@@ -231,6 +215,18 @@ impl Subscriptions {
             .get(&serial)
             .cloned()
             .unwrap_or_default()
+    }
+
+    /// Those topics of a connection that pass a test.
+    pub(crate) fn matching(&self, serial: Serial, test: impl Fn(&str) -> bool) -> Vec<Arc<str>> {
+        let state = self.state();
+        let topics = state.by_connection.get(&serial).into_iter().flatten();
+        topics.filter(|topic| test(topic)).cloned().collect()
+    }
+
+    /// Serials of all connections and detached clients with topics, in no order.
+    pub(crate) fn serials(&self) -> Vec<Serial> {
+        self.state().by_connection.keys().copied().collect()
     }
 
     /// Number of subscribers of a topic.
@@ -291,16 +287,16 @@ impl Subscriptions {
     /// Whether this gateway has to join a topic.
     pub(crate) fn is_wanted(&self, topic: &str) -> bool {
         let state = self.state();
-        state.by_topic.contains_key(topic) || state.memberships.contains_key(topic)
+        state.by_topic.contains_key(topic) || state.is_held(topic)
     }
 
-    /// All topics that this gateway has to join, in no order.
+    /// All topics that this gateway has to join, in no order, without the memberships of rules.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
         let state = self.state();
         state
             .by_topic
             .keys()
-            .chain(state.memberships.keys())
+            .chain(state.channel_memberships.keys())
             .cloned()
             .collect()
     }
@@ -340,10 +336,12 @@ impl State {
         })
     }
 
-    /// Removes a connection from topics. Returns whether one of them has lost its last subscriber.
+    /// Removes a connection from topics. Returns whether a topic or membership is empty now.
     fn remove(&mut self, serial: Serial, topics: &[Arc<str>]) -> bool {
         let mut emptied = false;
         for topic in topics {
+            emptied |= self.end_membership(serial, topic);
+
             let Some(held) = self.by_topic.get_mut(topic) else {
                 continue;
             };

@@ -97,6 +97,7 @@ impl Bench {
             commands: commands_out,
             session: session_out,
             fenced: watch::channel(0).0,
+            member_rules: replica.directory().member_rules().follow(),
         };
         let event_handler = Arc::new(DirectoryEventHandler::new(
             Arc::clone(&table),

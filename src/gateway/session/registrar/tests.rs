@@ -1,6 +1,8 @@
 //! Registrar against an in-memory directory. Whatever gets lost on the way, in the end the
 //! directory has exactly the connections with open sockets, and each of them knows its grant.
 
+mod members;
+
 use switchboard_directory::{Command, Handover, Per};
 
 use super::*;
@@ -20,6 +22,7 @@ struct Bench {
     connection_context: Arc<ConnectionContext>,
     commands: mpsc::Sender<RegistrarCommand>,
     session: watch::Sender<Option<Epoch>>,
+    rules: watch::Sender<Arc<MemberRules>>,
     lease: Arc<Lease>,
     fenced: watch::Receiver<Epoch>,
     attempts: u64,
@@ -37,10 +40,12 @@ impl Bench {
         let (commands, commands_out) = mpsc::channel(10_000);
         let (session, session_out) = watch::channel(None);
         let (fenced, fenced_out) = watch::channel(0);
+        let (rules, member_rules) = watch::channel(Arc::default());
         let channels = RegistrarChannels {
             commands: commands_out,
             session: session_out,
             fenced,
+            member_rules,
         };
         let limits = RegistrarLimits {
             batch_ops: 16,
@@ -71,6 +76,7 @@ impl Bench {
             connection_context,
             commands,
             session,
+            rules,
             lease,
             fenced: fenced_out,
             attempts: 0,

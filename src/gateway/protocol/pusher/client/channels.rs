@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::work::Confirmation;
 use super::{Client, Connection, Socket, send};
 use crate::connection::handle::Handle;
+use crate::connection::reply::SubscriptionError;
 use crate::driver::{DisconnectCause, Step};
 use crate::protocol::pusher::frames::SubscriptionRefusal;
 use crate::protocol::pusher::requests::Subscribe;
@@ -167,8 +168,7 @@ impl Client<'_> {
         let Err((kind, why)) = entered else {
             return Ok(());
         };
-        send(connection, &frames::error(None, &why)).await?;
-        send(connection, &frames::subscription_error(name, kind, &why)).await
+        refuse(connection, name, kind, &why).await
     }
 
     /// Begins an authorized subscription, unless it exceeds a limit.
@@ -193,9 +193,17 @@ impl Client<'_> {
             }
         }
 
+        let serial = handle.serial();
+        if let Some(own) = membership.as_deref().and_then(Membership::of) {
+            peers.table.note_channel_user(serial, &topic, own.user);
+        }
+
         let handle = Arc::clone(handle);
         let asked =
             UnconfirmedSubscription::with_receiver(&peers.table, handle, vec![Arc::clone(&topic)]);
+        if asked.is_err() {
+            peers.table.forget_channel_user(serial, &topic);
+        }
         let (mut subscription, committed) = asked.map_err(|error| error.why)?;
 
         // All subscribers share one copy of the name.
@@ -263,6 +271,12 @@ impl Client<'_> {
 
         let pusher = self.pusher;
         let name = scope::bare(topic);
+        if confirmation.is_over_limit {
+            self.unsubscribe(connection, name).await?;
+            let why = SubscriptionError::too_many_memberships().why;
+            return refuse(connection, name, SubscriptionRefusal::LimitReached, &why).await;
+        }
+
         let mut out = Socket::frames();
         out.text(&match membership.as_deref().and_then(Membership::of) {
             Some(own) => pusher.presence.enter(topic, own, &connection.handle),
@@ -303,12 +317,14 @@ impl Client<'_> {
         };
 
         let serial = connection.handle.serial();
-        let subscriptions = self.pusher.driver.peers.table.subscriptions();
+        let table = self.pusher.driver.table();
+        let subscriptions = table.subscriptions();
         if let Some(membership) = membership {
             self.pusher.presence.leave(&topic, serial);
             subscriptions.release(membership);
         }
-        subscriptions.unsubscribe(serial, &[topic]);
+        subscriptions.unsubscribe(serial, std::slice::from_ref(&topic));
+        table.forget_channel_user(serial, &topic);
 
         // Drops the queued changes of members, which a later subscription must not get.
         connection.write_queued(self).await
@@ -321,6 +337,14 @@ impl Client<'_> {
         for channel in std::mem::take(&mut self.channels).sorted {
             if let Some(membership) = channel.membership {
                 self.pusher.presence.leave(&channel.topic, handle.serial());
+                memberships.push(membership);
+            }
+        }
+
+        // The memberships of rules would end with the subscriptions.
+        if returns {
+            for membership in table.subscriptions().memberships_of(handle.serial()) {
+                table.subscriptions().hold(&membership);
                 memberships.push(membership);
             }
         }
@@ -343,8 +367,18 @@ impl Client<'_> {
     }
 }
 
+async fn refuse(
+    connection: &mut Connection<'_>,
+    name: &str,
+    kind: SubscriptionRefusal,
+    why: &str,
+) -> Step {
+    send(connection, &frames::error(None, why)).await?;
+    send(connection, &frames::subscription_error(name, kind, why)).await
+}
+
 /// Waits until every sender knows a subscription. The libraries never repeat a subscription on the
-/// same socket, so a failure closes it.
+/// same socket, so a failure closes it. Another socket would not help at the limit of memberships.
 async fn settle(
     pusher: &Pusher,
     topic: Arc<str>,
@@ -354,9 +388,19 @@ async fn settle(
 ) -> Result<Confirmation, DisconnectCause> {
     let peers = &pusher.driver.peers;
     let failed = || DisconnectCause::Closed(CloseCode::Overloaded.into());
-    let revision = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic))
-        .await
-        .map_err(|_| failed())?;
+    let result = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic)).await;
+    let revision = match result {
+        Ok(revision) => revision,
+        Err(error) if error == SubscriptionError::too_many_memberships() => {
+            return Ok(Confirmation {
+                topic,
+                number,
+                cached: None,
+                is_over_limit: true,
+            });
+        }
+        Err(_) => return Err(failed()),
+    };
 
     // The confirmation lists the members, so the replica needs them as of this revision.
     if is_member {
@@ -382,5 +426,6 @@ async fn settle(
         topic,
         number,
         cached,
+        is_over_limit: false,
     })
 }

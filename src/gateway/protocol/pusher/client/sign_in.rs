@@ -62,6 +62,9 @@ impl Client<'_> {
         }
 
         let serial = self.list_as(connection, &user.id).await?;
+        let driver = &self.pusher.driver;
+        driver.sign_in_member(&connection.handle, &user.id).await?;
+
         self.user = Some(Box::new(user));
         send(connection, &frames::signed_in(&request.user_data)).await?;
 

@@ -10,11 +10,13 @@ use switchboard_wire::delivery::CachedEvent;
 
 use crate::driver::closing::DisconnectCause;
 
-/// Subscription that every sender knows by now.
+/// Subscription that every sender knows by now, or that the directory has refused.
 pub(super) struct Confirmation {
     pub(super) topic: Arc<str>,
     pub(super) number: u64,
     pub(super) cached: Option<CachedEvent>,
+    /// Whether the limit of memberships has ended the subscription.
+    pub(super) is_over_limit: bool,
 }
 
 type Subscription<'a> = BoxFuture<'a, Result<Confirmation, DisconnectCause>>;
