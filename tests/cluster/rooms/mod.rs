@@ -22,9 +22,13 @@ const TYPES: &str = "member.joined,member.left,topic.occupied,topic.vacated";
 async fn put_rule(http: &Http, api: &str, name: &str, topics: &[&str], grace: Duration) {
     let path = format!("/v1/member-rules/{name}");
     let body = json!({ "topics": topics, "grace_ms": grace.as_millis() });
-    let answer = http.send(Method::PUT, api, &path, &[], Some(&body)).await;
 
-    let answer = answer.unwrap();
+    // A new leader refuses the first rule until it knows the releases of all nodes.
+    let answer = eventually("the rule meets no conflict", async || {
+        let answer = http.send(Method::PUT, api, &path, &[], Some(&body)).await;
+        Some(answer.unwrap()).filter(|answer| answer.status != 409)
+    })
+    .await;
     assert_eq!(answer.status, 200, "{}", answer.body);
 }
 
