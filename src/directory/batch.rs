@@ -115,6 +115,10 @@ impl Directory {
             Op::Leave { topics } => self
                 .leave(context, topics)
                 .map(|changed| OpOutcome::Topics { changed }),
+            Op::MembersReported { version } => {
+                self.report_members(context.epoch, *version);
+                Ok(OpOutcome::Topics { changed: 0 })
+            }
         }
     }
 

@@ -10,8 +10,10 @@ use super::audit::AuditRecord;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::ApiKey;
 use super::limits;
+use super::members::MemberCommand;
 use super::revocations::Revocation;
 use super::rules::RuleCommand;
+use super::scope::has_rule_marker;
 use super::webhooks::{DeadLetter, Secret, Webhook, WebhookReport};
 
 /// Format of entries and states of the first releases. All later ones read it, too.
@@ -46,6 +48,9 @@ pub const FORMAT_10: u8 = 10;
 
 /// Format with the attachments of session streams. Used like [`FORMAT_4`].
 pub const FORMAT_11: u8 = 11;
+
+/// Format with member rules and their members. Used like [`FORMAT_4`].
+pub const FORMAT_12: u8 = 12;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -207,6 +212,8 @@ pub enum Command {
     /// Attaches a session to a carrier, or ends it with its stream. Marks the state as one of
     /// format 11.
     Attachment(AttachmentCommand),
+    /// Changes a member rule, or removes members. Marks the state as one of format 12.
+    Member(MemberCommand),
 }
 
 /// Owner of a URL that may have credentials.
@@ -262,6 +269,8 @@ impl Command {
             Self::AdoptForm10 | Self::Rule(RuleCommand::MoveStore { .. }) => FORMAT_10,
             Self::Rule(_) => FORMAT_9,
             Self::Attachment(_) => FORMAT_11,
+            Self::Member(_) => FORMAT_12,
+            Self::Batch(batch) if batch.ops.iter().any(Op::is_report) => FORMAT_12,
             _ => FORMAT_3,
         }
     }
@@ -270,7 +279,10 @@ impl Command {
     pub fn size(&self) -> usize {
         match self {
             Self::Batch(batch) => batch.size(),
-            Self::Reclaim { limit, .. } => *limit as usize,
+            Self::Reclaim { limit, .. }
+            | Self::Member(
+                MemberCommand::Release { limit, .. } | MemberCommand::Expire { limit, .. },
+            ) => *limit as usize,
             Self::RecordAudit(records) => records.len().max(1),
             Self::ForgetGateways { names } => names.len().max(1),
             Self::App(AppCommand::DropMembers { .. }) => limits::OP_TOPICS_MAX,
@@ -302,6 +314,7 @@ impl Command {
             | Self::Attachment(_)
             | Self::SealUrl { .. }
             | Self::Rule(_)
+            | Self::Member(_)
             | Self::App(_) => 1,
         }
     }
@@ -439,9 +452,35 @@ impl Batch {
     pub fn size(&self) -> usize {
         let cost = |op: &Op| match op {
             Op::Join { topics } | Op::Leave { topics } => topics.len().max(1),
-            Op::Register(_) | Op::Unregister { .. } | Op::Meta { .. } => 1,
+            Op::Register(_)
+            | Op::Unregister { .. }
+            | Op::Meta { .. }
+            | Op::MembersReported { .. } => 1,
         };
         self.ops.iter().map(cost).sum()
+    }
+
+    /// Whether the batch has a report of members, or a membership of a rule.
+    pub fn has_members(&self) -> bool {
+        self.ops.iter().any(|op| match op {
+            Op::Join { topics } | Op::Leave { topics } => {
+                topics.iter().any(|name| has_rule_marker(name))
+            }
+            other => other.is_report(),
+        })
+    }
+
+    /// Removes all that needs format 12. Each operation keeps its place and its kind of outcome.
+    pub fn strip_members(&mut self) {
+        for op in &mut self.ops {
+            match op {
+                Op::Join { topics } | Op::Leave { topics } => {
+                    topics.retain(|name| !has_rule_marker(name))
+                }
+                Op::MembersReported { .. } => *op = Op::Join { topics: Vec::new() },
+                Op::Register(_) | Op::Unregister { .. } | Op::Meta { .. } => {}
+            }
+        }
     }
 }
 
@@ -477,6 +516,17 @@ pub enum Op {
         /// Names; topics that the session had not joined are skipped.
         topics: Vec<Arc<str>>,
     },
+    /// Records that the session has sent all memberships that some rules cover. Since format 12.
+    MembersReported {
+        /// Version of these member rules; 0 withdraws the report.
+        version: Revision,
+    },
+}
+
+impl Op {
+    fn is_report(&self) -> bool {
+        matches!(self, Self::MembersReported { .. })
+    }
 }
 
 /// Registration of a connection. An identical repetition gets the first answer while the connection

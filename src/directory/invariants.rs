@@ -32,6 +32,7 @@ impl Directory {
         self.check_keys()?;
         self.check_apps()?;
         self.check_rules()?;
+        self.check_members()?;
         self.audit
             .check(self.revision(), self.limit_of_all_apps(AUDIT_RECORDS_MAX))?;
         self.topics.check()

@@ -31,6 +31,7 @@ mod interner;
 mod invariants;
 mod keys;
 pub mod limits;
+mod members;
 mod name_set;
 mod outcome;
 mod ownership;
@@ -60,19 +61,23 @@ mod webhooks;
 
 pub use aliases::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9, FORM_10, FORM_11};
 pub use apps::app::{App, AppChange, AppEvent, AppSettings, AppWebhook, Apps};
-pub use apps::members::Members;
 pub use apps::outbox::{AppOutbox, AppOutboxes, ReceiverProgress, ReceiverReport, add_changes};
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use attachments::{AttachRefused, Attachment, AttachmentCommand, AttachmentId};
 pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
-    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, GatewayAddresses, Handover, Op,
-    OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
+    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, GatewayAddresses,
+    Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};
+pub use members::absences::AbsenceQueue;
+pub use members::presence::Members;
+pub use members::rule_index::{AppMemberRules, MemberRuleChange, MemberRules};
+pub use members::rules::MemberRule;
+pub use members::{MemberCommand, MemberEvent};
 pub use outcome::{
     Applied, BatchDone, BatchRefused, Connection, DrainMark, DrainRefused, Event, Invalid,
     OpOutcome, OpRefused, OpenRefused, Outcome, Owner, Session, SessionEnd,

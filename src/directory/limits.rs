@@ -104,13 +104,22 @@ pub const DEFAULT_APP: &str = "default";
 /// Maximum length of the name of an app's topic, in bytes: that of a channel in Pusher's libraries.
 pub const CHANNEL_BYTES_MAX: usize = 200;
 
-/// Maximum time for which a member of a presence channel outlives its gateway, in ms.
+/// Maximum time for which a member outlives its gateway or its last subscription, in ms.
 pub const PRESENCE_GRACE_MS_MAX: u32 = 300_000;
 
-/// Maximum message rules of an app. A push to a topic is compared with all their patterns.
+/// Default grace of a member rule, in ms: enough for the reload of a page.
+pub const MEMBER_GRACE_MS_DEFAULT: u32 = 1500;
+
+/// Maximum memberships of an app, until the log sets another limit.
+pub const MEMBERSHIPS_MAX_DEFAULT: u64 = 10_000_000;
+
+/// Maximum memberships in one release or expiry. Readers wait while an entry is applied.
+pub const MEMBER_SLICE_MAX: usize = 1024;
+
+/// Maximum rules of each kind in an app. A topic is compared with all their patterns.
 pub const RULES_MAX: usize = 100;
 
-/// Maximum message rules of all apps: two for each app. Every process keeps them in memory.
+/// Maximum rules of each kind in all apps: two for each app. Every process keeps them in memory.
 pub const RULES_OF_ALL_APPS_MAX: usize = 2 * APPS_MAX;
 
 /// Numbers of messages that a rule can retain in one stream.

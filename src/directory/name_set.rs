@@ -123,6 +123,35 @@ pub(super) enum NameUse {
     Unknown,
 }
 
+impl NameUse {
+    /// Whether another pair has the name. `search` decides if the leaf does not show it.
+    pub(super) fn is_shared(self, search: impl FnOnce() -> bool) -> bool {
+        match self {
+            Self::Unique => false,
+            Self::Shared => true,
+            Self::Unknown => search(),
+        }
+    }
+}
+
+/// Names beside an added or removed pair in its leaf.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Neighbours<'a> {
+    previous: Option<&'a [u8]>,
+    next: Option<&'a [u8]>,
+}
+
+impl Neighbours<'_> {
+    /// Use of a range of names around the pair, such as those with one prefix.
+    pub(super) fn use_of(self, is_within: impl Fn(&[u8]) -> bool + Copy) -> NameUse {
+        match (self.previous.map(is_within), self.next.map(is_within)) {
+            (Some(true), _) | (_, Some(true)) => NameUse::Shared,
+            (Some(false), Some(false)) => NameUse::Unique,
+            _ => NameUse::Unknown,
+        }
+    }
+}
+
 /// Place of a pair in a leaf.
 struct Place {
     /// Offset of the record before the pair.
@@ -132,12 +161,11 @@ struct Place {
 }
 
 impl Place {
-    fn name_use(&self, leaf: &[u8], pair: Pair<'_>) -> NameUse {
-        let has_name = |offset| Some(first_pair(&leaf[offset..])?.bytes == pair.bytes);
-        match (self.previous.and_then(has_name), has_name(self.record.end)) {
-            (Some(true), _) | (_, Some(true)) => NameUse::Shared,
-            (Some(false), Some(false)) => NameUse::Unique,
-            _ => NameUse::Unknown,
+    fn neighbours<'a>(&self, leaf: &'a [u8]) -> Neighbours<'a> {
+        let name_at = |offset: usize| first_pair(&leaf[offset..]).map(|pair| pair.bytes);
+        Neighbours {
+            previous: self.previous.and_then(name_at),
+            next: name_at(self.record.end),
         }
     }
 }
@@ -224,13 +252,22 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Place {
 impl NameSet {
     /// Adds a pair. Returns `None` if the set had it.
     pub(super) fn insert(&mut self, pair: Pair<'_>) -> Option<NameUse> {
+        self.insert_with(pair, |near| near.use_of(|name| name == pair.bytes))
+    }
+
+    /// Like [`Self::insert`], but `inspect` judges the neighbours of the pair.
+    pub(super) fn insert_with<T>(
+        &mut self,
+        pair: Pair<'_>,
+        inspect: impl FnOnce(Neighbours<'_>) -> T,
+    ) -> Option<T> {
         let name_use = self.edit(pair, |leaf, _| {
             let place = find(leaf, pair);
             if !place.record.is_empty() {
                 return None;
             }
 
-            let name_use = place.name_use(leaf, pair);
+            let name_use = inspect(place.neighbours(leaf));
             insert_records(leaf, place.record.start, &[pair]);
             Some(name_use)
         })?;
@@ -260,13 +297,22 @@ impl NameSet {
 
     /// Removes a pair. Returns `None` if the set lacked it.
     pub(super) fn remove(&mut self, pair: Pair<'_>) -> Option<NameUse> {
+        self.remove_with(pair, |near| near.use_of(|name| name == pair.bytes))
+    }
+
+    /// Like [`Self::remove`], but `inspect` judges the neighbours of the pair.
+    pub(super) fn remove_with<T>(
+        &mut self,
+        pair: Pair<'_>,
+        inspect: impl FnOnce(Neighbours<'_>) -> T,
+    ) -> Option<T> {
         let name_use = self.edit(pair, |leaf, _| {
             let place = find(leaf, pair);
             if place.record.is_empty() {
                 return None;
             }
 
-            let name_use = place.name_use(leaf, pair);
+            let name_use = inspect(place.neighbours(leaf));
             replace(leaf, place.record, &[]);
             shrink(leaf);
             Some(name_use)

@@ -234,7 +234,8 @@ pub enum OpRefused {
         /// The other connection.
         by: ConnectionId,
     },
-    /// The session has subscribers of the maximum number of topics.
+    /// The session has subscribers of the maximum number of topics. For a membership of a rule:
+    /// the app or the cluster has the maximum number of them.
     #[error("the gateway has subscribers of 1,000,000 topics already")]
     TopicLimit,
     /// The user is banned.

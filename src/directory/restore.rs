@@ -7,9 +7,10 @@
 
 use std::sync::Arc;
 
-use super::apps::members::Members;
 use super::command::Reason;
 use super::ids::{Epoch, Revision};
+use super::members::presence::Members;
+use super::members::table::MemberTable;
 use super::outcome::Applied;
 use super::rules::index::RuleChange;
 use super::state::Directory;
@@ -68,6 +69,8 @@ impl Directory {
         }
 
         self.members = Members::default();
+        self.rule_members = MemberTable::default();
+        self.member_events.clear();
         self.channel_changes.clear();
         // The clients of waiting changes are gone, and no departure would follow their arrival.
         for (app, _) in self.outboxes.clone() {

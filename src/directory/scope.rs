@@ -14,6 +14,9 @@ const SEPARATOR: char = '\u{1f}';
 /// First character of the topic that stands for a [`Membership`].
 const MEMBERSHIP: char = '\u{1e}';
 
+/// `info` of a membership of a rule. No JSON text ends with this control character.
+const RULE_MARKER: &str = "\u{1e}";
+
 /// Topic that every goim client subscribes to, so that they can be counted.
 pub const GOIM_CLIENTS_TOPIC: &str = "goim-clients";
 
@@ -41,6 +44,11 @@ pub fn bare(stored: &str) -> &str {
 /// App of a stored name; `None` for the default app.
 pub fn app_of(stored: &str) -> Option<&str> {
     split(stored).0
+}
+
+/// App with an id that is empty for the default app.
+pub(super) fn app_with_id(id: &str) -> Option<&str> {
+    (!id.is_empty()).then_some(id)
 }
 
 /// Stored form of a checked name of an app, or with `None` of the default app.
@@ -107,19 +115,30 @@ pub(super) fn is_app_topic(stored: &str) -> bool {
     app.is_some_and(is_app_id) && is_channel(name)
 }
 
-/// User in a presence channel.
+/// Whether a name is meant as a membership of a rule, valid or not.
+pub fn has_rule_marker(name: &str) -> bool {
+    name.starts_with(MEMBERSHIP) && name.ends_with(RULE_MARKER)
+}
+
+/// Whether the fields of a membership of a rule are valid.
+pub(super) fn is_member(app: &str, topic: &str, user: &str) -> bool {
+    let app = app_with_id(app);
+    app.is_none_or(is_app_id) && is_topic(app, topic) && is_user(user)
+}
+
+/// User in a presence channel, or in a topic with a member rule.
 ///
 /// A session joins and leaves a membership like a topic, so that batches, watches and a new session
 /// carry both alike. Lists of topics and feeds show no memberships.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Membership<'a> {
-    /// Id of the app.
+    /// Id of the app; empty for the default app.
     pub app: &'a str,
     /// Name of the channel.
     pub channel: &'a str,
     /// User id.
     pub user: &'a str,
-    /// JSON text that other members see.
+    /// JSON text that other members see, or the marker of a rule.
     pub info: &'a str,
 }
 
@@ -135,6 +154,27 @@ impl<'a> Membership<'a> {
         })
     }
 
+    /// Membership of a user, with or without its app, in a topic that a member rule covers.
+    pub fn of_rule(stored_topic: &'a str, user: &'a str) -> Self {
+        let (app, channel) = split(stored_topic);
+        Self {
+            app: app.unwrap_or_default(),
+            channel,
+            user: bare(user),
+            info: RULE_MARKER,
+        }
+    }
+
+    /// Whether the membership comes from a member rule, and not from a presence channel.
+    pub fn is_of_rule(&self) -> bool {
+        self.info == RULE_MARKER
+    }
+
+    /// Stored name of the topic of which the user is a member.
+    pub fn stored_topic(&self) -> Arc<str> {
+        stored(app_with_id(self.app), self.channel)
+    }
+
     /// Topic that stands for the membership.
     pub fn topic(&self) -> Arc<str> {
         (Self::prefix(&[self.app, self.channel, self.user]) + self.info).into()
@@ -142,7 +182,10 @@ impl<'a> Membership<'a> {
 
     /// Prefix of the topics of all memberships with these first fields.
     pub(super) fn prefix(fields: &[&str]) -> String {
-        let mut prefix = String::from(MEMBERSHIP);
+        let field_bytes: usize = fields.iter().map(|field| field.len() + 1).sum();
+        let mut prefix = String::with_capacity(1 + field_bytes + RULE_MARKER.len());
+
+        prefix.push(MEMBERSHIP);
         for field in fields {
             prefix.push_str(field);
             prefix.push(SEPARATOR);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::command::Reason;
-use super::ids::{Epoch, Serial};
+use super::ids::{Epoch, Revision, Serial};
 use super::limits::BATCHES_IN_FLIGHT_MAX;
 use super::outcome::{BatchDone, BatchRefused, Connection, Session};
 
@@ -21,6 +21,8 @@ pub(super) struct SessionState {
     pub(super) exclusive: u64,
     /// Number of topics with subscribers in this session.
     pub(super) topics: u64,
+    /// Version of the member rules for which the session has sent all its memberships.
+    pub(super) members_version: Revision,
     /// Largest serial that the session has used.
     pub(super) last_serial: Option<Serial>,
     pub(super) window: BatchWindow,
@@ -33,6 +35,7 @@ impl SessionState {
             connections: 0,
             exclusive: 0,
             topics: 0,
+            members_version: 0,
             last_serial: None,
             window: BatchWindow::default(),
         }

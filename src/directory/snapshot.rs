@@ -14,7 +14,8 @@
 //! 7. contests by user, then the connections in them by id
 //! 8. topics, memberships, outboxes by app
 //! 9. the store of messages, rules by app, and the mark of a state without apps
-//! 10. an end with the number of records
+//! 10. member rules, the reports of sessions, present members by topic, absent ones by user
+//! 11. an end with the number of records
 //!
 //! No record spans two blocks. The CRC-32 of a block covers the whole stream up to the end of the
 //! block, which also reveals missing, repeated and displaced blocks. The index of users and the
@@ -35,10 +36,11 @@ use super::attachments::Attachment;
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{
-    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, Reason,
+    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, Reason,
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
+use super::members::records::MemberRecord;
 use super::outcome::{BatchDone, DrainMark, Session};
 use super::ownership::{Contest, ContestEntry};
 use super::packed::{ConnectionRef, PackedConnection};
@@ -54,7 +56,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORMAT_11 as u32;
+pub(super) const FORMAT: u32 = FORMAT_12 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORMAT_3 as u32;
@@ -187,6 +189,8 @@ enum Record<'a, C> {
     BeforeApps,
     // Since format 11.
     Attachment(Arc<Attachment>),
+    // Since format 12.
+    Member(#[serde(borrow)] MemberRecord<'a>),
 }
 
 impl<C> Record<'_, C> {
@@ -215,7 +219,8 @@ impl<C> Record<'_, C> {
             Self::Store(_) => 19,
             Self::Rules(_) => 20,
             Self::BeforeApps => 21,
-            Self::End { .. } => 22,
+            Self::Member(record) => 22 + record.stage(),
+            Self::End { .. } => u8::MAX,
         }
     }
 
@@ -228,6 +233,7 @@ impl<C> Record<'_, C> {
             Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORMAT_8,
             Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORMAT_9,
             Self::Attachment(_) => FORMAT_11,
+            Self::Member(_) => FORMAT_12,
             _ => FORMAT_3,
         }
     }
@@ -289,6 +295,9 @@ impl Directory {
         self.write_connections(&mut blocks)?;
         self.write_outboxes(&mut blocks)?;
         self.write_rules(&mut blocks)?;
+        for record in self.member_records() {
+            blocks.put(&Record::Member(record))?;
+        }
         blocks.end()
     }
 
@@ -572,6 +581,7 @@ impl SnapshotLoader {
             of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => {
                 self.load_rules(of_rules)?
             }
+            Record::Member(record) => bulk.members.push(record),
             Record::End { records } => self.load_end(records)?,
         }
         Ok(())
@@ -716,7 +726,7 @@ impl SnapshotLoader {
     }
 }
 
-fn check_ascending<T: Ord>(last: Option<&T>, next: &T) -> Result<(), &'static str> {
+pub(super) fn check_ascending<T: Ord>(last: Option<&T>, next: &T) -> Result<(), &'static str> {
     if last < Some(next) {
         Ok(())
     } else {

@@ -8,7 +8,6 @@ use imbl::OrdMap;
 
 use super::apps::app::Apps;
 use super::apps::counts::AppCounts;
-use super::apps::members::Members;
 use super::apps::outbox::AppOutboxes;
 use super::apps::{ChannelChange, Movement};
 use super::audit::AuditRecords;
@@ -20,6 +19,10 @@ use super::expiring::ExpiringEntries;
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::{ApiKeys, KeyHash};
 use super::limits::{TEXT_BYTES_MAX, is_name, is_user};
+use super::members::MemberEvent;
+use super::members::presence::Members;
+use super::members::rule_index::MemberRules;
+use super::members::table::MemberTable;
 use super::outcome::{
     Applied, Connection, DrainMark, Event, Invalid, OpenRefused, Outcome, Session, SessionEnd,
 };
@@ -35,7 +38,7 @@ use super::users::{UserIndex, hash_of};
 use super::webhooks::Registered;
 
 /// Replicated state: sessions, users with their connections, topics, bans, drains, webhooks, keys,
-/// audit records, apps and message rules.
+/// audit records, apps, rules and members.
 ///
 /// Cloning takes microseconds at any size: clones share everything, and each then pays for the
 /// parts that it changes. So a clone is a frozen copy that another thread can serialize or read.
@@ -69,7 +72,13 @@ pub struct Directory {
     pub(super) posted: OrdMap<Arc<str>, Revision>,
     pub(super) outboxes: AppOutboxes,
     pub(super) app_counts: AppCounts,
+    /// Members of presence channels.
     pub(super) members: Members,
+    /// Members of the topics that `member_rules` cover.
+    pub(super) rule_members: MemberTable,
+    pub(super) member_rules: Arc<MemberRules>,
+    /// Events of the latest entry, until they are taken. The released [`Applied`] lacks them.
+    pub(super) member_events: Vec<MemberEvent>,
     /// Whether the state went to format 9 before its first app, and has had no app since.
     pub(super) is_before_apps: bool,
     pub(super) rules: Arc<MessageRules>,
@@ -101,6 +110,7 @@ impl Directory {
         );
         self.revision = revision;
         self.raise_format(entry.state_format());
+        self.member_events.clear();
 
         let mut applied = Applied::default();
         let mut opens = 0;
@@ -179,6 +189,7 @@ impl Directory {
                 Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
+                Command::Member(command) => Outcome::Rule(self.change_members(command)),
                 Command::Attachment(command) => {
                     Outcome::Attachment(self.change_attachment(command, &mut applied))
                 }

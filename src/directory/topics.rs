@@ -7,7 +7,7 @@ use super::batch::BatchContext;
 use super::command::FORMAT_6;
 use super::limits::{OP_TOPICS_MAX, SESSION_TOPICS_MAX, is_name};
 use super::outcome::{Event, Invalid, OpRefused};
-use super::scope::{self, is_app_topic};
+use super::scope::{self, Membership, is_app_topic};
 use super::state::Directory;
 use super::topic_map::Topic;
 
@@ -53,14 +53,17 @@ impl Directory {
         context: &mut BatchContext<'_>,
         topics: &[Arc<str>],
     ) -> Result<u32, OpRefused> {
-        check(topics, self.format()).map_err(OpRefused::Invalid)?;
-        if context.topics + topics.len() as u64 > SESSION_TOPICS_MAX {
+        self.check_topics(topics).map_err(OpRefused::Invalid)?;
+        if !self.may_join(context.topics, topics) {
             return Err(OpRefused::TopicLimit);
         }
 
         let mut changed = 0;
         for topic in topics {
-            if self.move_topic(topic, context.epoch, Movement::Arrival) {
+            if let Some(member) = self.rule_membership(topic) {
+                changed += u32::from(self.join_member(&member, context.epoch));
+            } else if self.move_topic(topic, context.epoch, Movement::Arrival) {
+                context.topics += 1;
                 changed += 1;
                 context.events.push(Event::TopicJoined {
                     topic: Arc::clone(topic),
@@ -70,7 +73,6 @@ impl Directory {
             }
         }
 
-        context.topics += u64::from(changed);
         Ok(changed)
     }
 
@@ -81,11 +83,14 @@ impl Directory {
         context: &mut BatchContext<'_>,
         topics: &[Arc<str>],
     ) -> Result<u32, OpRefused> {
-        check(topics, self.format()).map_err(OpRefused::Invalid)?;
+        self.check_topics(topics).map_err(OpRefused::Invalid)?;
 
         let mut changed = 0;
         for topic in topics {
-            if self.move_topic(topic, context.epoch, Movement::Departure) {
+            if let Some(member) = self.rule_membership(topic) {
+                changed += u32::from(self.leave_member(&member, context.epoch));
+            } else if self.move_topic(topic, context.epoch, Movement::Departure) {
+                context.topics -= 1;
                 changed += 1;
                 context.events.push(Event::TopicLeft {
                     topic: Arc::clone(topic),
@@ -95,20 +100,39 @@ impl Directory {
             }
         }
 
-        context.topics -= u64::from(changed);
         Ok(changed)
     }
-}
 
-fn check(topics: &[Arc<str>], format: u8) -> Result<(), Invalid> {
-    if topics.len() > OP_TOPICS_MAX {
-        return Err(Invalid::TooManyTopics);
+    fn check_topics(&self, topics: &[Arc<str>]) -> Result<(), Invalid> {
+        if topics.len() > OP_TOPICS_MAX {
+            return Err(Invalid::TooManyTopics);
+        }
+
+        if topics.iter().all(|topic| self.is_topic(topic)) {
+            Ok(())
+        } else {
+            Err(Invalid::Topic)
+        }
     }
 
-    let is_valid = |topic: &Arc<str>| is_name(topic) || (format >= FORMAT_6 && is_app_topic(topic));
-    if topics.iter().all(is_valid) {
-        Ok(())
-    } else {
-        Err(Invalid::Topic)
+    /// Whether a name is a valid topic or membership in this state.
+    fn is_topic(&self, name: &str) -> bool {
+        if self.is_rule_membership(name) {
+            return Membership::of(name).is_some_and(|member| {
+                member.is_of_rule() && scope::is_member(member.app, member.channel, member.user)
+            });
+        }
+        is_name(name) || (self.format() >= FORMAT_6 && is_app_topic(name))
+    }
+
+    /// Whether a session with `held` topics may join these. Memberships of rules count for their
+    /// app, and not for the session.
+    fn may_join(&self, held: u64, names: &[Arc<str>]) -> bool {
+        let topics = names
+            .iter()
+            .filter(|name| !self.is_rule_membership(name))
+            .count();
+        held + topics as u64 <= SESSION_TOPICS_MAX
+            && (topics == names.len() || self.has_room_for_members(names))
     }
 }

@@ -137,6 +137,7 @@ impl Model {
                 Command::Rule(command) => Outcome::Rule(self.rules.apply(command)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
                 Command::Attachment(_) => unreachable!("the model has no session streams"),
+                Command::Member(_) => unreachable!("members have a model of their own"),
                 Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
@@ -711,6 +712,7 @@ impl Model {
                 });
                 Ok(OpOutcome::MetaSet { version })
             }
+            Op::MembersReported { .. } => unreachable!("members have a model of their own"),
             Op::Join { topics } | Op::Leave { topics } => {
                 if topics.iter().any(|topic| !is_name(topic)) {
                     return Err(OpRefused::Invalid(Invalid::Topic));

@@ -211,7 +211,7 @@ impl Run {
                 let serial = match op {
                     Op::Register(register) => register.serial,
                     Op::Unregister { serial, .. } | Op::Meta { serial, .. } => *serial,
-                    Op::Join { .. } | Op::Leave { .. } => continue,
+                    Op::Join { .. } | Op::Leave { .. } | Op::MembersReported { .. } => continue,
                 };
                 self.compare_connection(ConnectionId {
                     epoch: batch.epoch,

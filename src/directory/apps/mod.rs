@@ -2,7 +2,6 @@
 
 pub(super) mod app;
 pub(super) mod counts;
-pub(super) mod members;
 pub(super) mod outbox;
 mod remains;
 #[cfg(test)]
@@ -14,21 +13,19 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{FORMAT_6, FORMAT_10, Policy, Register};
 use super::ids::{Epoch, Revision};
-use super::limits::{APPS_MAX, OP_TOPICS_MAX};
+use super::limits::APPS_MAX;
 use super::outcome::{Event, Invalid, OpRefused};
 use super::ownership::{Rival, RivalState};
 use super::scope::{self, Membership};
 use super::state::Directory;
 use app::{App, AppChange, AppEvent, Apps};
-use members::Members;
 
 /// Requested change of an app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppCommand {
     /// Stores an app in place of the version that it names.
     Put(Arc<App>),
-    /// Removes the app with this id, and its keys, webhooks and message rules. Gateways close its
-    /// clients.
+    /// Removes the app with this id, and its keys, webhooks and rules. Gateways close its clients.
     Remove(Arc<str>),
     /// Removes up to 256 memberships of an ended session, whose clients had their time to return.
     DropMembers {
@@ -122,21 +119,6 @@ impl Directory {
         scope::app_of(stored).is_none_or(|id| self.apps.get(id).is_some())
     }
 
-    /// Members of all presence channels.
-    pub fn members(&self) -> &Members {
-        &self.members
-    }
-
-    /// Ended sessions that still have members, each with the app of these.
-    pub fn absent_members(&self) -> impl Iterator<Item = (Epoch, Arc<str>)> {
-        let ended = self
-            .members
-            .0
-            .epochs()
-            .filter(|epoch| !self.sessions.contains_key(epoch));
-        ended.flat_map(|epoch| self.members.apps_of(epoch).map(move |app| (epoch, app)))
-    }
-
     /// Revision up to which the changes of an app's channels were posted to its webhooks.
     pub fn posted(&self, app: &str) -> Revision {
         self.posted.get(app).copied().unwrap_or(0)
@@ -212,6 +194,7 @@ impl Directory {
 
         self.outboxes.remove(id);
         self.remove_rules_of(id);
+        self.remove_member_rules_of(id);
         self.apps.change(AppChange::Removed(Arc::clone(id)));
 
         let is_of_app = |name: &Arc<str>| scope::app_of(name) == Some(&**id);
@@ -226,23 +209,6 @@ impl Directory {
             }
         }
         true
-    }
-
-    fn drop_members(&mut self, app: &str, epoch: Epoch, events: &mut Vec<Event>) -> bool {
-        if self.sessions.contains_key(&epoch) {
-            return false;
-        }
-
-        let topics = self.members.of_session(epoch, app, OP_TOPICS_MAX);
-        for topic in &topics {
-            self.move_topic(topic, epoch, Movement::Expiry);
-            events.push(Event::TopicLeft {
-                topic: Arc::clone(topic),
-                epoch,
-                gateway: Arc::default(),
-            });
-        }
-        !topics.is_empty()
     }
 
     /// Adds a topic or membership to a session, or removes it. Returns whether that is a change.
@@ -351,8 +317,7 @@ impl Directory {
             ));
         }
 
-        self.check_outboxes()?;
-        self.members.0.check()
+        self.check_outboxes()
     }
 }
 

@@ -11,7 +11,7 @@ use crate::scope;
 use crate::state::Directory;
 
 impl Directory {
-    /// Whether a removed app with this id has left bans, logouts, sessions or live connections.
+    /// Whether a removed app has left bans, logouts, sessions, live connections or members.
     pub fn has_remains_of(&self, id: &str) -> bool {
         if self.apps.get(id).is_some() {
             return false;
@@ -25,6 +25,7 @@ impl Directory {
             || next_logout.is_some_and(|(user, _)| user.starts_with(&*prefix))
             || self.sessions_of_apps().any(|(_, app)| app == id)
             || self.stats_of(Some(id)).connections > 0
+            || self.membership_count(Some(id)) > 0
     }
 
     /// Commands that end the sessions, bans and logouts of removed apps.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::check_ascending;
 use crate::ids::{ConnectionId, Epoch};
 use crate::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
+use crate::members::records::MemberRecord;
 use crate::packed::ConnectionRef;
 use crate::page::runs;
 use crate::pages::Location;
@@ -20,6 +21,7 @@ pub(super) struct BulkRecords<'a> {
     pub(super) connections: Vec<(ConnectionId, ConnectionRef<'a>)>,
     pub(super) topics: Vec<(&'a str, Epoch)>,
     pub(super) memberships: Vec<(&'a str, Epoch)>,
+    pub(super) members: Vec<MemberRecord<'a>>,
 }
 
 /// Progress of a load between two blocks.
@@ -48,7 +50,7 @@ impl BulkLoader {
         if !state.topics.append(&records.topics) || !state.members.0.append(&records.memberships) {
             return Err("records are out of order");
         }
-        Ok(())
+        state.load_members(&records.members)
     }
 
     fn load_connections(

@@ -7,8 +7,12 @@
 
 use std::sync::Arc;
 
+use crate::apps::Movement;
 use crate::ids::Epoch;
+use crate::limits::OP_TOPICS_MAX;
+use crate::outcome::Event;
 use crate::scope::Membership;
+use crate::state::Directory;
 use crate::topic_map::{Topic, TopicMap};
 
 /// Memberships with their sessions, live or ended. Cheap to clone.
@@ -74,7 +78,7 @@ impl Members {
     }
 
     /// Topics of the memberships that a session has in an app.
-    pub(super) fn of_session(&self, epoch: Epoch, app: &str, limit: usize) -> Vec<Arc<str>> {
+    fn of_session(&self, epoch: Epoch, app: &str, limit: usize) -> Vec<Arc<str>> {
         let prefix: Arc<str> = Membership::prefix(&[app]).into();
         let topics = self
             .0
@@ -84,7 +88,7 @@ impl Members {
     }
 
     /// Apps in which a session has memberships.
-    pub(super) fn apps_of(&self, epoch: Epoch) -> impl Iterator<Item = Arc<str>> {
+    fn apps_of(&self, epoch: Epoch) -> impl Iterator<Item = Arc<str>> {
         let first_after = move |after: Option<&Arc<str>>| {
             let topic = self.0.of_session(epoch, after).next()?;
             Some(Arc::<str>::from(Membership::of(topic)?.app))
@@ -95,5 +99,45 @@ impl Members {
         std::iter::successors(first_after(None), move |app| {
             first_after(Some(&behind(app)))
         })
+    }
+}
+
+impl Directory {
+    /// Members of all presence channels.
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// Ended sessions that still have members, each with the app of these.
+    pub fn absent_members(&self) -> impl Iterator<Item = (Epoch, Arc<str>)> {
+        let ended = self
+            .members
+            .0
+            .epochs()
+            .filter(|epoch| !self.sessions.contains_key(epoch));
+        ended.flat_map(|epoch| self.members.apps_of(epoch).map(move |app| (epoch, app)))
+    }
+
+    /// Removes a slice of the memberships of an ended session. Returns whether it had any.
+    pub(crate) fn drop_members(
+        &mut self,
+        app: &str,
+        epoch: Epoch,
+        events: &mut Vec<Event>,
+    ) -> bool {
+        if self.sessions.contains_key(&epoch) {
+            return false;
+        }
+
+        let topics = self.members.of_session(epoch, app, OP_TOPICS_MAX);
+        for topic in &topics {
+            self.move_topic(topic, epoch, Movement::Expiry);
+            events.push(Event::TopicLeft {
+                topic: Arc::clone(topic),
+                epoch,
+                gateway: Arc::default(),
+            });
+        }
+        !topics.is_empty()
     }
 }

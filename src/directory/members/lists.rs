@@ -1,0 +1,111 @@
+//! Lists of the members of rules, and the sessions whose members a list may lack.
+
+use std::sync::Arc;
+
+use crate::ids::{Epoch, Revision};
+use crate::scope;
+use crate::sessions::SessionState;
+use crate::state::Directory;
+use crate::users::hash_of;
+
+/// Start of the topics over which the processes of an adapter reach each other.
+const ADAPTER_PREFIX: &str = "$";
+
+impl Directory {
+    /// Members of a topic in order, also absent ones, starting after the user `after`. All user ids
+    /// are without their app.
+    pub fn users_of_topic<'a>(
+        &'a self,
+        stored_topic: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let (app, topic) = scope::split(stored_topic);
+        self.rule_members
+            .users(app.unwrap_or_default(), topic, after.unwrap_or_default())
+    }
+
+    /// Stored names of the topics of which a user is a member, in order.
+    pub fn topics_of_member(&self, stored_user: &str) -> Vec<Arc<str>> {
+        let (app, user) = scope::split(stored_user);
+        let topics = self.rule_members.topics(app.unwrap_or_default(), user);
+        Vec::from_iter(topics.into_iter().map(|topic| scope::stored(app, topic)))
+    }
+
+    /// Number of distinct pairs of topic and member in an app, or with `None` in the default app.
+    pub fn membership_count(&self, app: Option<&str>) -> u64 {
+        self.rule_members.count_of(app.unwrap_or_default())
+    }
+
+    /// Sum of [`Self::membership_count`] over all apps.
+    pub fn membership_total(&self) -> u64 {
+        self.rule_members.count()
+    }
+
+    /// Names of the gateways that may have unreported members of a topic, in order.
+    pub fn unreported_for_topic(&self, stored_topic: &Arc<str>) -> Vec<Arc<str>> {
+        let (app, topic) = scope::split(stored_topic);
+        let rules = self.member_rules.covering(app.unwrap_or_default(), topic);
+        let since = rules.map(|rule| rule.since).min().unwrap_or(0);
+        let subscribed = Vec::from_iter(self.topics.sessions(stored_topic));
+
+        self.unreported(app, since, |epoch, alive| {
+            subscribed.binary_search(&epoch).is_ok() || self.may_have_rooms(epoch, alive)
+        })
+    }
+
+    /// Names of the gateways that may have unreported memberships of a user, in order.
+    pub fn unreported_for_user(&self, stored_user: &str) -> Vec<Arc<str>> {
+        let Some(held) = self
+            .users
+            .get(hash_of(stored_user), stored_user, &self.pages)
+        else {
+            return Vec::new();
+        };
+
+        let app = scope::app_of(stored_user);
+        self.unreported(app, self.member_version_of(app), |epoch, alive| {
+            alive.topics > 0 && held.serials(epoch).next().is_some()
+        })
+    }
+
+    /// Names of the gateways with topics that have not reported the rules of an app, in order.
+    pub fn unreported_for_app(&self, app: Option<&str>) -> Vec<Arc<str>> {
+        self.unreported(app, self.member_version_of(app), |_, alive| {
+            alive.topics > 0
+        })
+    }
+
+    fn member_version_of(&self, app: Option<&str>) -> Revision {
+        let of_app = self.member_rules.of_app(app);
+        of_app.map_or(0, |of_app| of_app.version)
+    }
+
+    /// Whether a session is that of an adapter with clients. Its rooms need not be topics.
+    fn may_have_rooms(&self, epoch: Epoch, alive: &SessionState) -> bool {
+        let Some(attachment) = &alive.session.attachment else {
+            return false;
+        };
+
+        let prefix = scope::stored(attachment.app.as_deref(), ADAPTER_PREFIX);
+        let next = self.topics.of_session(epoch, Some(&prefix)).next();
+        alive.connections > 0 && next.is_some_and(|topic| topic.starts_with(&*prefix))
+    }
+
+    fn unreported(
+        &self,
+        app: Option<&str>,
+        version: Revision,
+        is_relevant: impl Fn(Epoch, &SessionState) -> bool,
+    ) -> Vec<Arc<str>> {
+        let mut names = Vec::new();
+        for (epoch, alive) in &self.sessions {
+            let is_behind = alive.members_version < version && alive.session.serves(app);
+            if is_behind && is_relevant(*epoch, alive) {
+                names.push(Arc::clone(&alive.session.gateway));
+            }
+        }
+
+        names.sort_unstable();
+        names
+    }
+}

@@ -1,0 +1,181 @@
+//! Records of member rules and their members in a snapshot.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::absences::Absence;
+use super::key::{MemberKey, split};
+use super::rule_index::{MemberRuleChange, MemberRules};
+use super::table::ABSENT;
+use crate::ids::{Epoch, Revision};
+use crate::limits::PRESENCE_GRACE_MS_MAX;
+use crate::name_set::Pair;
+use crate::scope::is_member;
+use crate::snapshot::check_ascending;
+use crate::state::Directory;
+
+/// Record of format 12.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum MemberRecord<'a> {
+    Rules(MemberRuleChange),
+    Report {
+        epoch: Epoch,
+        version: Revision,
+    },
+    Present {
+        app: &'a str,
+        topic_first: &'a str,
+        epoch: Epoch,
+    },
+    Absent {
+        app: &'a str,
+        user_first: &'a str,
+        absence: Absence,
+    },
+}
+
+impl MemberRecord<'_> {
+    /// Position of the record's kind among these records.
+    pub(crate) fn stage(&self) -> u8 {
+        match self {
+            Self::Rules(MemberRuleChange::Put(_) | MemberRuleChange::Removed(_)) => 0,
+            Self::Rules(MemberRuleChange::Version(_)) => 1,
+            Self::Rules(MemberRuleChange::Limit(_)) => 2,
+            Self::Report { .. } => 3,
+            Self::Present { .. } => 4,
+            Self::Absent { .. } => 5,
+        }
+    }
+}
+
+impl Directory {
+    /// All records, in order. A state below format 12 has none.
+    pub(crate) fn member_records(&self) -> impl Iterator<Item = MemberRecord<'_>> {
+        let changes = self.member_rules.changes_since(&MemberRules::default());
+        let rules = changes.into_iter().map(MemberRecord::Rules);
+
+        let reports = self
+            .sessions
+            .iter()
+            .filter(|(_, alive)| alive.members_version > 0)
+            .map(|(epoch, alive)| MemberRecord::Report {
+                epoch: *epoch,
+                version: alive.members_version,
+            });
+
+        let present = self
+            .rule_members
+            .iter()
+            .filter(|(_, pair)| pair.number != ABSENT)
+            .map(|(app, pair)| MemberRecord::Present {
+                app,
+                topic_first: pair.name(),
+                epoch: pair.number,
+            });
+
+        let absences = self.rule_members.absences.iter();
+        let absent = absences.map(|(app, user_first, absence)| MemberRecord::Absent {
+            app,
+            user_first,
+            absence,
+        });
+
+        rules.chain(reports).chain(present).chain(absent)
+    }
+
+    /// Checks the records of one block, and adds them to a state that has all sessions.
+    pub(crate) fn load_members(
+        &mut self,
+        records: &[MemberRecord<'_>],
+    ) -> Result<(), &'static str> {
+        let mut present = Vec::new();
+        let mut absent = Vec::new();
+        for record in records {
+            match record {
+                MemberRecord::Rules(change) => self.load_member_rules(change)?,
+                MemberRecord::Report { epoch, version } => self.load_report(*epoch, *version)?,
+                MemberRecord::Present {
+                    app,
+                    topic_first,
+                    epoch,
+                } => present.push((*app, Pair::new(topic_first, *epoch))),
+                MemberRecord::Absent {
+                    app,
+                    user_first,
+                    absence,
+                } => absent.push((*app, *user_first, *absence)),
+            }
+        }
+
+        self.load_present(&present)?;
+        for (app, user_first, absence) in absent {
+            self.load_absent(app, user_first, absence)?;
+        }
+        Ok(())
+    }
+
+    fn load_member_rules(&mut self, change: &MemberRuleChange) -> Result<(), &'static str> {
+        match change {
+            MemberRuleChange::Put(of_app) => {
+                let last = self.member_rules.apps().next_back();
+                check_ascending(last.map(|last| &last.app), &of_app.app)?;
+            }
+            MemberRuleChange::Removed(_) => return Err("member rules have no app"),
+            MemberRuleChange::Version(_) | MemberRuleChange::Limit(_) => {}
+        }
+
+        self.change_member_rules(change.clone());
+        Ok(())
+    }
+
+    fn load_report(&mut self, epoch: Epoch, version: Revision) -> Result<(), &'static str> {
+        let alive = self
+            .sessions
+            .get_mut(&epoch)
+            .ok_or("a report of members has no session")?;
+        Arc::make_mut(alive).members_version = version;
+        Ok(())
+    }
+
+    fn load_present(&mut self, present: &[(&str, Pair<'_>)]) -> Result<(), &'static str> {
+        let mut last = self.rule_members.last();
+        for &(app, pair) in present {
+            check_ascending(last.as_ref(), &(app, pair))?;
+            last = Some((app, pair));
+
+            let (topic, user) = split(pair.name());
+            if !is_member(app, topic, user) || !(1..=self.revision).contains(&pair.number) {
+                return Err("a membership can't be read");
+            }
+        }
+
+        for of_app in present.chunk_by(|one, next| one.0 == next.0) {
+            let pairs = Vec::from_iter(of_app.iter().map(|(_, pair)| *pair));
+            self.rule_members.append(of_app[0].0, &pairs);
+        }
+        Ok(())
+    }
+
+    fn load_absent(
+        &mut self,
+        app: &str,
+        user_first: &str,
+        absence: Absence,
+    ) -> Result<(), &'static str> {
+        let last = self.rule_members.absences.last();
+        check_ascending(last.as_ref(), &(app, user_first))?;
+
+        let key = MemberKey::from_user_first(user_first);
+        let is_valid = is_member(app, key.topic(), key.user())
+            && (1..=PRESENCE_GRACE_MS_MAX).contains(&absence.grace_ms)
+            && absence.since <= self.revision
+            && !self.rule_members.contains(app, &key);
+        if !is_valid {
+            return Err("an absence of a member is invalid");
+        }
+
+        self.rule_members.add_absent(app, &key, absence);
+        Ok(())
+    }
+}

@@ -1,0 +1,391 @@
+//! Memberships of rules, packed and indexed by topic and by session.
+//!
+//! Unlike a [`TopicMap`](crate::TopicMap), the index of a session has the user first, so the topics
+//! of a user need no third index. Each app has its own sets, so no record repeats its id.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::MemberEvent;
+use super::absences::{Absence, Absences};
+use super::key::{MemberKey, SEPARATOR, split};
+use crate::ids::Epoch;
+use crate::name_set::{NameSet, NameUse, Neighbours, Pair};
+use crate::scope;
+
+/// Number of an absent member in the index by topic. No session has this epoch.
+pub(super) const ABSENT: Epoch = 0;
+
+/// Members with their sessions, live or ended. The default app has the empty id. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MemberTable {
+    by_topic: OrdMap<Arc<str>, AppMembers>,
+    /// Names with the user first, by session and app, all with the number 0.
+    by_session: OrdMap<Epoch, OrdMap<Arc<str>, NameSet>>,
+    pub(super) absences: Absences,
+    /// Number of members in all apps.
+    count: u64,
+}
+
+/// Members of an app that has some.
+#[derive(Debug, Clone, Default)]
+struct AppMembers {
+    /// Names with the topic first, each with its sessions or else with [`ABSENT`].
+    pairs: NameSet,
+    /// Number of distinct names.
+    count: u64,
+}
+
+/// Closest relation between an added or removed pair and the other pairs of its app.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Overlap {
+    Member,
+    Topic,
+    Nothing,
+}
+
+/// Uses of a member and of its topic, as far as one leaf shows them.
+#[derive(Clone, Copy)]
+struct LeafUses {
+    member: NameUse,
+    topic: NameUse,
+}
+
+impl LeafUses {
+    fn of(key: &MemberKey, neighbours: Neighbours<'_>) -> Self {
+        Self {
+            member: neighbours.use_of(|name| name == key.topic_first().as_bytes()),
+            topic: neighbours.use_of(|name| name.starts_with(key.topic_prefix().as_bytes())),
+        }
+    }
+}
+
+impl AppMembers {
+    /// Adds a pair. Returns `None` if the app had it.
+    fn insert(&mut self, key: &MemberKey, epoch: Epoch) -> Option<Overlap> {
+        let pair = Pair::new(key.topic_first(), epoch);
+        let uses = self
+            .pairs
+            .insert_with(pair, |near| LeafUses::of(key, near))?;
+        Some(self.overlap(key, pair, uses))
+    }
+
+    /// Removes a pair. Returns `None` if the app lacked it.
+    fn remove(&mut self, key: &MemberKey, epoch: Epoch) -> Option<Overlap> {
+        let pair = Pair::new(key.topic_first(), epoch);
+        let uses = self
+            .pairs
+            .remove_with(pair, |near| LeafUses::of(key, near))?;
+        Some(self.overlap(key, pair, uses))
+    }
+
+    /// Overlap of a pair. Only a pair at the edge of its leaf needs another search.
+    fn overlap(&self, key: &MemberKey, pair: Pair<'_>, uses: LeafUses) -> Overlap {
+        let prefix = key.topic_prefix();
+        let first_other = |name: &str| {
+            let mut later = self.pairs.from(Pair::new(name, 0));
+            later.find(|other| *other != pair)
+        };
+        let has_member = || first_other(key.topic_first()).is_some_and(|it| it.bytes == pair.bytes);
+        let has_topic = || first_other(prefix).is_some_and(|it| it.name().starts_with(prefix));
+
+        if uses.member.is_shared(has_member) {
+            Overlap::Member
+        } else if uses.topic.is_shared(has_topic) {
+            Overlap::Topic
+        } else {
+            Overlap::Nothing
+        }
+    }
+}
+
+impl MemberTable {
+    /// Adds a membership to a session. Returns whether the session lacked it.
+    pub(super) fn join(
+        &mut self,
+        app: &str,
+        key: &MemberKey,
+        epoch: Epoch,
+        events: &mut Vec<MemberEvent>,
+    ) -> bool {
+        let members = value_mut(&mut self.by_topic, app);
+        let Some(overlap) = members.insert(key, epoch) else {
+            return false;
+        };
+
+        if overlap != Overlap::Member {
+            members.count += 1;
+            self.count += 1;
+            events.push(event(app, key, overlap, true));
+        } else if self.absences.end(app, key.user_first()) {
+            members.pairs.remove(Pair::new(key.topic_first(), ABSENT));
+        }
+
+        self.add_to_session(app, key, epoch);
+        true
+    }
+
+    /// Removes a membership from a session. Returns whether the session had it. After its last
+    /// session the member begins this absence, or leaves at once if that has no grace.
+    pub(super) fn leave(
+        &mut self,
+        app: &str,
+        key: &MemberKey,
+        epoch: Epoch,
+        absence: Absence,
+        events: &mut Vec<MemberEvent>,
+    ) -> bool {
+        let Some(members) = self.by_topic.get_mut(app) else {
+            return false;
+        };
+        let Some(overlap) = members.remove(key, epoch) else {
+            return false;
+        };
+
+        let was_last_session = overlap != Overlap::Member;
+        if was_last_session && absence.grace_ms > 0 {
+            members.pairs.insert(Pair::new(key.topic_first(), ABSENT));
+            self.absences.begin(app, key.user_first(), absence);
+        } else if was_last_session {
+            self.uncount(app);
+            events.push(event(app, key, overlap, false));
+        }
+
+        self.remove_from_session(app, key, epoch);
+        true
+    }
+
+    /// Removes an absent member.
+    pub(super) fn expire(&mut self, app: &str, key: &MemberKey, events: &mut Vec<MemberEvent>) {
+        let overlap = self.by_topic[app]
+            .remove(key, ABSENT)
+            .expect("an absent member is in the index of its topic");
+
+        self.absences.end(app, key.user_first());
+        self.uncount(app);
+        events.push(event(app, key, overlap, false));
+    }
+
+    /// Adds pairs with the topic first, which ascend from [`Self::last`].
+    pub(super) fn append(&mut self, app: &str, pairs: &[Pair<'_>]) {
+        let members = value_mut(&mut self.by_topic, app);
+        let last_name = members.pairs.last().map(|last| last.bytes);
+        let new = pairs
+            .chunk_by(|one, next| one.bytes == next.bytes)
+            .filter(|of_member| Some(of_member[0].bytes) != last_name)
+            .count() as u64;
+
+        members.pairs.extend(pairs);
+        members.count += new;
+        self.count += new;
+
+        for pair in pairs {
+            let (topic, user) = split(pair.name());
+            self.add_to_session(app, &MemberKey::new(topic, user), pair.number);
+        }
+    }
+
+    /// Adds an absent member that the table lacks.
+    pub(super) fn add_absent(&mut self, app: &str, key: &MemberKey, absence: Absence) {
+        let members = value_mut(&mut self.by_topic, app);
+        members.pairs.insert(Pair::new(key.topic_first(), ABSENT));
+        members.count += 1;
+
+        self.count += 1;
+        self.absences.begin(app, key.user_first(), absence);
+    }
+
+    fn uncount(&mut self, app: &str) {
+        self.count -= 1;
+        self.by_topic[app].count -= 1;
+        if self.by_topic[app].count == 0 {
+            self.by_topic.remove(app);
+        }
+    }
+
+    fn add_to_session(&mut self, app: &str, key: &MemberKey, epoch: Epoch) {
+        let apps = self.by_session.entry(epoch).or_default();
+        value_mut(apps, app).insert(Pair::new(key.user_first(), 0));
+    }
+
+    fn remove_from_session(&mut self, app: &str, key: &MemberKey, epoch: Epoch) {
+        let apps = &mut self.by_session[&epoch];
+        let names = &mut apps[app];
+        names.remove(Pair::new(key.user_first(), 0));
+
+        if names.len() == 0 {
+            apps.remove(app);
+        }
+        if apps.is_empty() {
+            self.by_session.remove(&epoch);
+        }
+    }
+
+    /// Whether the user is a member of the topic, present or absent.
+    pub(super) fn contains(&self, app: &str, key: &MemberKey) -> bool {
+        let first = Pair::new(key.topic_first(), 0);
+        self.by_topic
+            .get(app)
+            .and_then(|members| members.pairs.from(first).next())
+            .is_some_and(|pair| pair.bytes == first.bytes)
+    }
+
+    /// Members of a topic in order, starting after the user `after`.
+    pub(super) fn users<'a>(
+        &'a self,
+        app: &str,
+        topic: &str,
+        after: &str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let key = MemberKey::new(topic, after);
+        let first = Pair::new(key.topic_first(), Epoch::MAX);
+        let pairs = self.by_topic.get(app).map(|of| of.pairs.from(first));
+
+        let mut last = None;
+        pairs
+            .into_iter()
+            .flatten()
+            .map_while(move |pair| pair.name().strip_prefix(key.topic_prefix()))
+            .filter(move |user| last.replace(*user) != Some(*user))
+    }
+
+    /// Topics of a member. Takes one search for each session with members in the app.
+    pub(super) fn topics(&self, app: &str, user: &str) -> BTreeSet<&str> {
+        let prefix = [user, SEPARATOR].concat();
+        let absent = self.absences.names(app, &prefix);
+        let mut topics = BTreeSet::from_iter(absent.map_while(|name| name.strip_prefix(&prefix)));
+
+        for names in self.by_session.values().filter_map(|apps| apps.get(app)) {
+            let pairs = names.from(Pair::new(&prefix, 0));
+            topics.extend(pairs.map_while(|pair| pair.name().strip_prefix(&prefix)));
+        }
+        topics
+    }
+
+    /// Memberships of a session, ordered by app, user and topic.
+    pub(super) fn of_session(&self, epoch: Epoch) -> impl Iterator<Item = (Arc<str>, MemberKey)> {
+        let apps = self.by_session.get(&epoch).into_iter().flatten();
+        apps.flat_map(|(app, names)| {
+            let pairs = names.from(Pair::FIRST);
+            pairs.map(move |pair| (Arc::clone(app), MemberKey::from_user_first(pair.name())))
+        })
+    }
+
+    /// Pairs of the index by topic with their apps, in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Pair<'_>)> {
+        self.by_topic.iter().flat_map(|(app, members)| {
+            let pairs = members.pairs.from(Pair::FIRST);
+            pairs.map(move |pair| (&**app, pair))
+        })
+    }
+
+    /// Last item of [`Self::iter`].
+    pub(super) fn last(&self) -> Option<(&str, Pair<'_>)> {
+        let (app, members) = self.by_topic.get_max()?;
+        Some((&**app, members.pairs.last()?))
+    }
+
+    /// Sessions with memberships, in order.
+    pub(super) fn epochs(&self) -> impl Iterator<Item = Epoch> {
+        self.by_session.keys().copied()
+    }
+
+    /// Number of members in all apps.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Number of members in an app.
+    pub(super) fn count_of(&self, app: &str) -> u64 {
+        self.by_topic.get(app).map_or(0, |members| members.count)
+    }
+
+    /// Number of memberships of a session.
+    pub(super) fn count_in(&self, epoch: Epoch) -> usize {
+        let apps = self.by_session.get(&epoch);
+        apps.map_or(0, |apps| apps.values().map(NameSet::len).sum())
+    }
+
+    fn sets(&self) -> impl Iterator<Item = &NameSet> {
+        let of_sessions = self.by_session.values().flat_map(|apps| apps.values());
+        of_sessions.chain(self.by_topic.values().map(|members| &members.pairs))
+    }
+
+    /// Estimated memory, in bytes.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        let packed: usize = self.sets().map(NameSet::state_bytes).sum();
+        (packed + self.absences.state_bytes()) as u64
+    }
+
+    /// Checks that the indexes, the absences and the counts agree.
+    pub(super) fn check(&self) -> Result<(), String> {
+        for names in self.sets() {
+            names.check()?;
+        }
+        self.absences.check()?;
+        self.check_counts()?;
+
+        let mut keys: Vec<(Arc<str>, MemberKey, Epoch)> = Vec::new();
+        for epoch in self.epochs() {
+            keys.extend(self.of_session(epoch).map(|(app, key)| (app, key, epoch)));
+        }
+        for (app, name, _) in self.absences.iter() {
+            keys.push((app.into(), MemberKey::from_user_first(name), ABSENT));
+        }
+
+        let mirrored: BTreeSet<_> = keys
+            .iter()
+            .map(|(app, key, epoch)| (&**app, Pair::new(key.topic_first(), *epoch)))
+            .collect();
+        if !mirrored.into_iter().eq(self.iter()) {
+            return Err(String::from("the members of topics and of sessions differ"));
+        }
+        Ok(())
+    }
+
+    fn check_counts(&self) -> Result<(), String> {
+        let mut total = 0;
+        for (app, members) in &self.by_topic {
+            let pairs = Vec::from_iter(members.pairs.from(Pair::FIRST));
+            let mut count = 0;
+            for of_member in pairs.chunk_by(|one, next| one.bytes == next.bytes) {
+                if of_member.len() > 1 && of_member[0].number == ABSENT {
+                    return Err(format!("{:?} is present and absent", of_member[0].name()));
+                }
+                count += 1;
+            }
+
+            if count == 0 || count != members.count {
+                return Err(format!(
+                    "{count} members of app {app:?} count as {}",
+                    members.count
+                ));
+            }
+            total += count;
+        }
+
+        if total != self.count {
+            return Err(format!("{total} members count as {}", self.count));
+        }
+        Ok(())
+    }
+}
+
+/// Value of an app, which begins empty. Unlike `entry`, this allocates a key only for a new app.
+fn value_mut<'a, T: Clone + Default>(by_app: &'a mut OrdMap<Arc<str>, T>, app: &str) -> &'a mut T {
+    if !by_app.contains_key(app) {
+        by_app.insert(app.into(), T::default());
+    }
+    by_app.get_mut(app).expect("the app has a value by now")
+}
+
+fn event(app: &str, key: &MemberKey, overlap: Overlap, is_join: bool) -> MemberEvent {
+    MemberEvent {
+        topic: scope::stored(scope::app_with_id(app), key.topic()),
+        user: key.user().into(),
+        is_join,
+        is_alone: overlap == Overlap::Nothing,
+    }
+}
