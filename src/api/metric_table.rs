@@ -202,6 +202,7 @@ pub(crate) const METRICS: &[Metric] = &[
     // The directory
     gauge("switchboard_entries", "Live connections in the directory."),
     gauge("switchboard_users_online", "Users with a live connection."),
+    gauge("switchboard_memberships", "Pairs of topic and member under member rules, in all apps."),
     gauge("switchboard_sessions", "Live sessions of gateways and servers."),
     gauge("switchboard_sessions_undrained", "Live sessions of gateways and servers that are not drained."),
     gauge("switchboard_gateways", "Live sessions of gateways, also of custom ones, without servers."),
@@ -214,6 +215,7 @@ pub(crate) const METRICS: &[Metric] = &[
             "op=register result=ok|pending|limit|conflict|refused",
             "op=unregister result=ok",
             "op=meta|topics result=ok|refused",
+            "op=members result=ok|limit|refused",
             "op=batch result=refused",
         ]),
     counter(NODE, "switchboard_takeovers_total", "Takeovers of exclusive connections."),

@@ -197,6 +197,8 @@ impl Gauges {
             self.set("switchboard_entries", stats.connections as f64);
             let users = stats.users.min(stats.connections);
             self.set("switchboard_users_online", users as f64);
+            let memberships = directory.membership_total();
+            self.set("switchboard_memberships", memberships as f64);
             self.set("switchboard_sessions", stats.sessions as f64);
             self.show_sessions(&SessionCounts::of(&directory));
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use metrics::{Counter, Gauge, gauge};
+use switchboard_directory::scope::has_rule_marker;
 use switchboard_directory::{Command, Entry, Op, OpOutcome, OpRefused, Outcome};
 
 /// Counters of proposed operations, looked up once.
@@ -18,6 +19,9 @@ pub(super) struct OpMetrics {
     meta_refused: Counter,
     topics_ok: Counter,
     topics_refused: Counter,
+    members_ok: Counter,
+    members_limit: Counter,
+    members_refused: Counter,
     takeovers: Counter,
     fenced: Counter,
 }
@@ -44,6 +48,9 @@ impl OpMetrics {
             meta_refused: counter("meta", "refused"),
             topics_ok: counter("topics", "ok"),
             topics_refused: counter("topics", "refused"),
+            members_ok: counter("members", "ok"),
+            members_limit: counter("members", "limit"),
+            members_refused: counter("members", "refused"),
             takeovers: metrics::counter!(
                 "switchboard_takeovers_total",
                 "process" => Arc::clone(process)
@@ -79,6 +86,16 @@ impl OpMetrics {
             (Op::Unregister { .. }, _) => &self.unregister,
             (Op::Meta { .. }, OpOutcome::Refused(_)) => &self.meta_refused,
             (Op::Meta { .. }, _) => &self.meta_ok,
+            (Op::MembersReported { .. }, _) => &self.members_ok,
+            (Op::Join { topics } | Op::Leave { topics }, outcome)
+                if topics.first().is_some_and(|name| has_rule_marker(name)) =>
+            {
+                match outcome {
+                    OpOutcome::Refused(OpRefused::TopicLimit) => &self.members_limit,
+                    OpOutcome::Refused(_) => &self.members_refused,
+                    _ => &self.members_ok,
+                }
+            }
             (Op::Join { .. } | Op::Leave { .. }, OpOutcome::Refused(_)) => &self.topics_refused,
             (Op::Join { .. } | Op::Leave { .. }, _) => &self.topics_ok,
         };

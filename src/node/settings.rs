@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::ApiLimits;
+use switchboard_directory::limits::MEMBERSHIPS_MAX_DEFAULT;
 use switchboard_directory::{ApiKey, MessageRule};
 use switchboard_raft as raft;
 use switchboard_runtime::limit::Limit;
@@ -71,6 +72,8 @@ pub struct Settings {
     /// Maximum proposals that wait for a log entry while this node leads. Further ones are refused
     /// at once, as overload, before they cost anything.
     pub proposals_max: usize,
+    /// Maximum memberships of each app under member rules. The leader writes its value to the log.
+    pub memberships_max: u64,
     /// Limits of the HTTP API.
     pub api: ApiLimits,
     /// Time after which a change that a webhook refuses is given up.
@@ -133,6 +136,7 @@ impl Default for Settings {
             retain_events: 1_000_000,
             retain_bytes: 256 << 20,
             proposals_max: 8192,
+            memberships_max: MEMBERSHIPS_MAX_DEFAULT,
             api: ApiLimits::default(),
             webhook_dead_after: webhooks::WEBHOOK_DEAD_AFTER,
             first_key: None,

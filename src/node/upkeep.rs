@@ -1,5 +1,5 @@
 //! Upkeep of the state by the leader: removal of expired bans, token revocations, audit records,
-//! names of former gateways and drains of former servers, and the first key.
+//! names of former gateways and drains of former servers; the first key; the membership limit.
 //!
 //! The leader compares end times with its own wall clock and proposes an ordinary command for each
 //! one that has passed. The command names the exact ban, so a ban renewed meanwhile stays. Bans are
@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use switchboard_directory::{
-    ApiKey, Apps, Command, Directory, FORMAT_5, FORMAT_7, Outcome, Revision,
+    ApiKey, Apps, Command, Directory, FORMAT_5, FORMAT_7, FORMAT_12, MemberCommand, Outcome,
+    Revision,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -57,6 +58,8 @@ pub(super) struct Upkeep {
     pub(super) first_key: Option<ApiKey>,
     /// Time for which audit records are retained.
     pub(super) audit_keep: Duration,
+    /// Maximum memberships of each app.
+    pub(super) memberships_max: u64,
 }
 
 /// Complete search for the remains of removed apps.
@@ -83,6 +86,7 @@ impl Upkeep {
             }
 
             self.store_first_key(&mut report_due).await;
+            self.store_memberships_max().await;
             self.end_expired().await;
             self.end_remains(&mut last_sweep).await;
             self.undrain_former_servers().await;
@@ -141,6 +145,23 @@ impl Upkeep {
             Err(error) => {
                 tracing::debug!(%error, "the first key could not be stored; it is tried again")
             }
+        }
+    }
+
+    /// Proposes the limit of this node if the state has another one. Before the first member rule
+    /// the state needs none, and keeps its format.
+    async fn store_memberships_max(&self) {
+        let max = self.memberships_max;
+        if self.state.member_rules().memberships_max() == max
+            || self.state.read().format() < FORMAT_12
+        {
+            return;
+        }
+
+        // The next turn retries after a failure.
+        let command = Command::Member(MemberCommand::SetLimit(max));
+        if let Ok((revision, _)) = self.proposals.propose(command).await {
+            tracing::info!(max, revision, "the limit of memberships has changed");
         }
     }
 

@@ -7,10 +7,10 @@ use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, Attachment,
     AttachmentCommand, AttachmentId, AuditRecord, Batch, Command, ConnectionId, DeadLetter,
-    Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash, MessageRule,
-    MessageRules, Op, OpenSession, Per, Policy, Reason, ReceiverProgress, ReceiverReport, Register,
-    Retention, Revocation, Role, RuleChange, RuleCommand, Secret, StoreChoice, StreamKind,
-    UrlOwner, WebhookReport,
+    Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash,
+    MemberCommand, MemberRule, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
+    ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange,
+    RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
 use switchboard_wire::later::{
@@ -466,6 +466,67 @@ fn form_11_keeps_its_form_and_is_written_only_where_it_is_needed() {
             frames,
         )],
     );
+}
+
+#[test]
+fn form_12_keeps_its_form_and_is_written_only_where_it_is_needed() {
+    let put = |name: &str| {
+        let rule = Arc::new(MemberRule {
+            name: name.into(),
+            topics: vec!["room:*".into()],
+            grace_ms: 1500,
+            since: 0,
+        });
+        Command::Member(MemberCommand::PutRule {
+            rule,
+            memberships_max: 1000,
+        })
+    };
+    let join = |user: &str| Op::Join {
+        topics: vec![Membership::of_rule("room:7", user).topic()],
+    };
+    let batch = |epoch, ops| {
+        Command::Batch(Batch {
+            epoch,
+            seq: Some(1),
+            ops,
+        })
+    };
+    let expire = MemberCommand::Expire {
+        app: "".into(),
+        grace_ms: 1500,
+        up_to: 8,
+        limit: 1,
+    };
+
+    let (entries, directory) = applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        vec![Command::OpenSession(open("gw-2"))],
+        vec![put("rooms"), put("other")],
+        vec![
+            Command::Member(MemberCommand::RemoveRule("other".into())),
+            Command::Member(MemberCommand::SetLimit(500)),
+        ],
+        vec![batch(
+            1,
+            vec![join("alice"), Op::MembersReported { version: 4 }],
+        )],
+        vec![batch(2, vec![join("bob"), join("carol"), join("dave")])],
+        vec![Command::EndSession {
+            epoch: 2,
+            reason: Reason::Died,
+            fenced: false,
+        }],
+        vec![Command::Member(MemberCommand::Release {
+            epoch: 2,
+            limit: 2,
+        })],
+        vec![Command::Member(expire)],
+    ]);
+
+    let read = check_format(12, &entries, &[3, 3, 12, 12, 12, 3, 3, 12, 12], &directory);
+    let users = Vec::from_iter(read.users_of_topic("room:7", None));
+    assert_eq!(users, ["alice", "carol", "dave"]);
 }
 
 #[test]

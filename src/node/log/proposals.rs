@@ -17,8 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
-    AppCommand, AttachmentCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision,
-    RuleCommand, WebhookReport,
+    AppCommand, AttachmentCommand, AuditRecord, Command, DeadLetter, Entry, MemberCommand, Op,
+    Outcome, Revision, RuleCommand, WebhookReport,
 };
 use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
@@ -258,6 +258,7 @@ fn shared_bytes(command: &Command) -> usize {
         Command::PutKey(key) | Command::FirstKey(key) => key.bytes(),
         Command::RecordAudit(records) => records.iter().map(AuditRecord::bytes).sum(),
         Command::Rule(RuleCommand::Put { rule, .. }) => rule.bytes(),
+        Command::Member(MemberCommand::PutRule { rule, .. }) => rule.bytes(),
         Command::SealUrl { url, .. } => url.len(),
         Command::Attachment(AttachmentCommand::Attach { attachment, .. }) => {
             attachment.url.as_deref().map_or(0, str::len)
@@ -285,6 +286,7 @@ fn shared_bytes(command: &Command) -> usize {
         | Command::ForgetAudit { .. }
         | Command::SealWebhook { .. }
         | Command::Rule(_)
+        | Command::Member(_)
         | Command::App(_) => 0,
     }
 }
@@ -312,10 +314,13 @@ fn is_essential(command: &Command) -> bool {
         | Command::ForgetAudit { .. } => true,
         // A session that can't leave a lost carrier gets no pushes.
         Command::Attachment(_) => true,
-        Command::Batch(batch) => batch
-            .ops
-            .iter()
-            .all(|op| matches!(op, Op::Unregister { .. } | Op::Leave { .. })),
+        Command::Member(command) => !matches!(command, MemberCommand::PutRule { .. }),
+        Command::Batch(batch) => batch.ops.iter().all(|op| {
+            matches!(
+                op,
+                Op::Unregister { .. } | Op::Leave { .. } | Op::MembersReported { .. }
+            )
+        }),
         Command::OpenSession(_)
         | Command::Ban { .. }
         | Command::PutWebhook(_)
@@ -350,7 +355,7 @@ fn op_bytes(op: &Op) -> usize {
     NUMBERS
         + match op {
             Op::Register(r) => r.user.len() + r.device.len() + text(&r.remote) + text(&r.meta),
-            Op::Unregister { .. } => 0,
+            Op::Unregister { .. } | Op::MembersReported { .. } => 0,
             Op::Meta { meta, .. } => meta.len(),
             Op::Join { topics } | Op::Leave { topics } => {
                 topics.iter().map(|topic| topic.len() + 2).sum()

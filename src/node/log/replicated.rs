@@ -11,7 +11,8 @@ use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
     AppCommand, AppOutboxes, Applied, Command, Directory, Entry, Event, FORMAT_3, FORMAT_8,
-    FORMAT_11, MessageRules, Outcome, Revision, add_changes,
+    FORMAT_12, MemberCommand, MemberEvent, MemberRules, MessageRules, Outcome, Revision,
+    add_changes,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
@@ -35,7 +36,7 @@ use crate::metrics::OpMetrics;
 /// a state without them.
 pub(crate) const FORMATS: Formats = Formats {
     oldest: FORMAT_3,
-    newest: FORMAT_11,
+    newest: FORMAT_12,
     writes: FORMAT_3,
 };
 
@@ -51,6 +52,8 @@ pub(crate) struct ReplicatedDirectory {
     directory: RwLock<Directory>,
     /// Rules of `directory`. Every push to a topic reads them, and must not wait for the lock.
     rules: ArcSwap<MessageRules>,
+    /// Member rules of `directory`, which every `sync` reads.
+    member_rules: ArcSwap<MemberRules>,
     awaited: RevisionWaiters,
     hub: Arc<WatchHub>,
     metrics: OpMetrics,
@@ -61,12 +64,13 @@ pub(crate) struct ReplicatedDirectory {
     apply_rate: ApplyRate,
     /// Sum of [`replay_cost`] since the last snapshot.
     replay_cost: AtomicU64,
-    /// Whether the latest entry had more than batches. A node without a majority relies on the keys
+    /// Whether the latest entry had a rare command. A node without a majority relies on the keys
     /// and the rules on its disk.
     needs_commit_mark: AtomicBool,
     /// Changes of channels from before format 8, which the state does not hold.
     unstored: Lock<AppOutboxes>,
     session_ended: watch::Sender<()>,
+    departure: watch::Sender<()>,
     access_changed: watch::Sender<()>,
     urls: UrlCipher,
 }
@@ -112,6 +116,7 @@ impl ReplicatedDirectory {
             needs_commit_mark: AtomicBool::new(false),
             directory: RwLock::default(),
             rules: ArcSwap::default(),
+            member_rules: ArcSwap::default(),
             awaited: RevisionWaiters::default(),
             hub,
             metrics: OpMetrics::new(process),
@@ -123,6 +128,7 @@ impl ReplicatedDirectory {
             replay_cost: AtomicU64::new(0),
             unstored: Lock::default(),
             session_ended: watch::Sender::default(),
+            departure: watch::Sender::default(),
             access_changed: watch::Sender::default(),
             urls,
         }
@@ -133,20 +139,30 @@ impl ReplicatedDirectory {
         self.rules.load()
     }
 
+    /// Current member rules.
+    pub(crate) fn member_rules(&self) -> Guard<Arc<MemberRules>> {
+        self.member_rules.load()
+    }
+
     /// Shows the rules of a changed state. The caller still holds the lock of the state.
     fn publish_rules(&self, directory: &Directory) {
         if !Arc::ptr_eq(&self.rules.load(), directory.message_rules()) {
             self.rules.store(Arc::clone(directory.message_rules()));
         }
+        if !Arc::ptr_eq(&self.member_rules.load(), directory.member_rules()) {
+            self.member_rules
+                .store(Arc::clone(directory.member_rules()));
+        }
     }
 
-    /// Applies an entry under the lock of the state. Also returns the servers that it has ended.
+    /// Applies an entry under the lock of the state. Also returns the servers that it has ended,
+    /// and its member events.
     fn change_state(
         &self,
         index: Revision,
         entry: &Entry,
         is_proposer: bool,
-    ) -> (Applied, Vec<ServerEnd>) {
+    ) -> (Applied, Vec<ServerEnd>, Vec<MemberEvent>) {
         let mut directory = self.write();
         let candidates = EndCandidates::before(&directory, entry);
         let applied = directory.apply(index, entry);
@@ -164,7 +180,11 @@ impl ReplicatedDirectory {
         self.reachability.note(&applied.events);
         self.waiters.note(&applied.events);
         self.awaited.reached(&directory);
-        (applied, server_ends)
+
+        if !applied.ends.is_empty() || directory.has_new_absences() {
+            self.departure.send_replace(());
+        }
+        (applied, server_ends, directory.take_member_events())
     }
 
     /// Cipher for the URLs in the state.
@@ -195,6 +215,11 @@ impl ReplicatedDirectory {
     /// Subscribes to the ends of sessions.
     pub(crate) fn session_ends(&self) -> watch::Receiver<()> {
         self.session_ended.subscribe()
+    }
+
+    /// Subscribes to the changes that can begin a grace: ends of sessions, and new absences.
+    pub(crate) fn departures(&self) -> watch::Receiver<()> {
+        self.departure.subscribe()
     }
 
     /// Subscribes to the changes that can end a key or an app.
@@ -335,6 +360,15 @@ fn can_end_access(command: &Command) -> bool {
     )
 }
 
+/// Whether a command follows from the traffic of clients, and changes no key, app or rule.
+fn is_routine(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Batch(_)
+            | Command::Member(MemberCommand::Release { .. } | MemberCommand::Expire { .. })
+    )
+}
+
 /// Time to apply an entry of this length, as the bytes of a snapshot that load in the same time.
 /// The weights are measured at 300,000 connections with three topics each.
 fn replay_cost(entry: &Entry, length: usize) -> u64 {
@@ -361,7 +395,7 @@ impl StateMachine for ReplicatedDirectory {
             )
         })?;
 
-        let (mut applied, server_ends) = self.change_state(index, &entry, reply.is_some());
+        let (mut applied, server_ends, members) = self.change_state(index, &entry, reply.is_some());
         #[cfg(feature = "simulation")]
         if let Some(world) = switchboard_runtime::simulation::world() {
             world.applied(index, &entry);
@@ -403,10 +437,10 @@ impl StateMachine for ReplicatedDirectory {
             }
         }
         let ends = RetainedSessionEnd::all(applied.ends, &server_ends);
-        self.hub.publish(index, entry.at_ms, applied.events, ends);
+        self.hub
+            .publish(index, entry.at_ms, applied.events, ends, members);
 
-        let is_batch = |command: &Command| matches!(command, Command::Batch(_));
-        if !entry.commands.iter().all(is_batch) {
+        if !entry.commands.iter().all(is_routine) {
             // Keys, logouts, apps and rules change without events.
             self.hub.interests.wake_all();
             self.needs_commit_mark.store(true, Ordering::Relaxed);

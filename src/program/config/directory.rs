@@ -136,6 +136,10 @@ pub struct DirectoryArgs {
     #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_PROPOSALS_MAX", default_value_t = Settings::default().proposals_max)]
     pub proposals_max: usize,
 
+    /// Maximum pairs of topic and member in each app, under member rules. The same on all nodes
+    #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_MEMBERSHIPS_MAX", default_value_t = Settings::default().memberships_max)]
+    pub memberships_max: u64,
+
     /// File with fixed apps, in TOML or JSON. The same file on all nodes
     #[arg(long, value_name = "FILE", env = "SWITCHBOARD_APPS_FILE")]
     pub apps_file: Option<PathBuf>,
@@ -290,6 +294,12 @@ impl DirectoryArgs {
             ));
         }
         check_range("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
+        check_range(
+            "memberships-max",
+            self.memberships_max,
+            1..=1_000_000_000,
+            number,
+        )?;
 
         let security = self.security.load(PeerName::node(id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
@@ -334,6 +344,7 @@ impl DirectoryArgs {
             retain_events: self.retain_events,
             retain_bytes: self.retain_bytes,
             proposals_max: self.proposals_max,
+            memberships_max: self.memberships_max,
             api,
             webhook_dead_after: self.webhook_dead_after,
             secrets: security.secrets,
