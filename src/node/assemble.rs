@@ -383,6 +383,7 @@ impl Components {
             proposals: self.proposals.clone(),
             first_key: self.settings.first_key.clone(),
             audit_keep: self.settings.audit_keep,
+            memberships_max: self.settings.memberships_max,
         }
     }
 
