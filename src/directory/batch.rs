@@ -115,8 +115,11 @@ impl Directory {
             Op::Leave { topics } => self
                 .leave(context, topics)
                 .map(|changed| OpOutcome::Topics { changed }),
-            Op::MembersReported { version } => {
-                self.report_members(context.epoch, *version);
+            Op::MembersReported {
+                version,
+                except_apps,
+            } => {
+                self.report_members(context.epoch, *version, except_apps);
                 Ok(OpOutcome::Topics { changed: 0 })
             }
         }

@@ -520,6 +520,8 @@ pub enum Op {
     MembersReported {
         /// Version of these member rules; 0 withdraws the report.
         version: Revision,
+        /// Ids of the apps whose limit has refused some of them; empty for the default app.
+        except_apps: Vec<Arc<str>>,
     },
 }
 

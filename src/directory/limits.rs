@@ -122,6 +122,9 @@ pub const RULES_MAX: usize = 100;
 /// Maximum rules of each kind in all apps: two for each app. Every process keeps them in memory.
 pub const RULES_OF_ALL_APPS_MAX: usize = 2 * APPS_MAX;
 
+/// Maximum apps that a report of members excepts. A report with more vouches for no app.
+pub const EXCEPTED_APPS_MAX: usize = 256;
+
 /// Numbers of messages that a rule can retain in one stream.
 pub const RETAINED_COUNT: RangeInclusive<u32> = 1..=100_000;
 

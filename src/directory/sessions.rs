@@ -23,6 +23,8 @@ pub(super) struct SessionState {
     pub(super) topics: u64,
     /// Version of the member rules for which the session has sent all its memberships.
     pub(super) members_version: Revision,
+    /// Apps for which that report does not hold.
+    pub(super) excepted_apps: Vec<Arc<str>>,
     /// Largest serial that the session has used.
     pub(super) last_serial: Option<Serial>,
     pub(super) window: BatchWindow,
@@ -36,6 +38,7 @@ impl SessionState {
             exclusive: 0,
             topics: 0,
             members_version: 0,
+            excepted_apps: Vec::new(),
             last_serial: None,
             window: BatchWindow::default(),
         }

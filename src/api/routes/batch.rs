@@ -80,6 +80,7 @@ pub(crate) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
         }),
         "members_reported" => Ok(Op::MembersReported {
             version: body.version.ok_or_else(|| refused("version is missing"))?,
+            except_apps: Vec::new(),
         }),
         other => {
             let why = format!(

@@ -97,9 +97,16 @@ impl Directory {
         version: Revision,
         is_relevant: impl Fn(Epoch, &SessionState) -> bool,
     ) -> Vec<Arc<str>> {
+        let id = app.unwrap_or_default();
         let mut names = Vec::new();
         for (epoch, alive) in &self.sessions {
-            let is_behind = alive.members_version < version && alive.session.serves(app);
+            let is_excepted = alive.excepted_apps.iter().any(|excepted| **excepted == *id);
+            let reported = if is_excepted {
+                0
+            } else {
+                alive.members_version
+            };
+            let is_behind = reported < version && alive.session.serves(app);
             if is_behind && is_relevant(*epoch, alive) {
                 names.push(Arc::clone(&alive.session.gateway));
             }

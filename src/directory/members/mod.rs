@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::FORMAT_12;
 use crate::ids::{Epoch, Revision};
-use crate::limits::{MEMBER_SLICE_MAX, SHARES};
+use crate::limits::{APP_ID_BYTES_MAX, EXCEPTED_APPS_MAX, MEMBER_SLICE_MAX, SHARES};
 use crate::rules::RuleRefused;
 use crate::scope::{self, Membership};
 use crate::state::Directory;
@@ -208,10 +208,24 @@ impl Directory {
     }
 
     /// Records the version of the rules for which a session has sent all its memberships.
-    pub(super) fn report_members(&mut self, epoch: Epoch, version: Revision) {
-        if let Some(alive) = self.sessions.get_mut(&epoch) {
+    pub(super) fn report_members(
+        &mut self,
+        epoch: Epoch,
+        version: Revision,
+        except_apps: &[Arc<str>],
+    ) {
+        let Some(alive) = self.sessions.get_mut(&epoch).map(Arc::make_mut) else {
+            return;
+        };
+
+        let is_within_limits = except_apps.len() <= EXCEPTED_APPS_MAX
+            && except_apps.iter().all(|id| id.len() <= APP_ID_BYTES_MAX);
+        if is_within_limits {
             // A higher number would vouch for rules that do not exist yet.
-            Arc::make_mut(alive).members_version = version.min(self.member_rules.version());
+            alive.members_version = version.min(self.member_rules.version());
+            alive.excepted_apps = except_apps.to_vec();
+        } else {
+            alive.members_version = 0;
         }
     }
 

@@ -22,6 +22,7 @@ pub(crate) enum MemberRecord<'a> {
     Report {
         epoch: Epoch,
         version: Revision,
+        except_apps: Vec<Arc<str>>,
     },
     Present {
         app: &'a str,
@@ -62,6 +63,7 @@ impl Directory {
             .map(|(epoch, alive)| MemberRecord::Report {
                 epoch: *epoch,
                 version: alive.members_version,
+                except_apps: alive.excepted_apps.clone(),
             });
 
         let present = self
@@ -94,7 +96,11 @@ impl Directory {
         for record in records {
             match record {
                 MemberRecord::Rules(change) => self.load_member_rules(change)?,
-                MemberRecord::Report { epoch, version } => self.load_report(*epoch, *version)?,
+                MemberRecord::Report {
+                    epoch,
+                    version,
+                    except_apps,
+                } => self.load_report(*epoch, *version, except_apps)?,
                 MemberRecord::Present {
                     app,
                     topic_first,
@@ -129,12 +135,17 @@ impl Directory {
         Ok(())
     }
 
-    fn load_report(&mut self, epoch: Epoch, version: Revision) -> Result<(), &'static str> {
-        let alive = self
-            .sessions
-            .get_mut(&epoch)
-            .ok_or("a report of members has no session")?;
-        Arc::make_mut(alive).members_version = version;
+    fn load_report(
+        &mut self,
+        epoch: Epoch,
+        version: Revision,
+        except_apps: &[Arc<str>],
+    ) -> Result<(), &'static str> {
+        if !self.sessions.contains_key(&epoch) {
+            return Err("a report of members has no session");
+        }
+
+        self.report_members(epoch, version, except_apps);
         Ok(())
     }
 

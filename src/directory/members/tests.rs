@@ -98,6 +98,14 @@ fn leave(topic: &str, user: &str) -> Op {
     Op::Leave { topics }
 }
 
+fn report(version: u64, except_apps: &[&str]) -> Op {
+    let except_apps = except_apps.iter().copied().map(Arc::from).collect();
+    Op::MembersReported {
+        version,
+        except_apps,
+    }
+}
+
 fn subscribe(topic: &str) -> Op {
     let topics = vec![topic.into()];
     Op::Join { topics }
@@ -183,11 +191,7 @@ fn a_separator_in_a_name_makes_no_other_membership() {
 
 #[test]
 fn a_stripped_batch_has_the_oldest_format() {
-    let ops = vec![
-        join("room", "alice"),
-        Op::MembersReported { version: 1 },
-        subscribe("room"),
-    ];
+    let ops = vec![join("room", "alice"), report(1, &[]), subscribe("room")];
     let mut batch = batch(1, ops);
     assert!(batch.has_members());
 
@@ -267,12 +271,17 @@ fn a_list_names_the_sessions_without_a_report() {
     assert_eq!(unknown(&state, "room"), "gw");
     assert_eq!(unknown(&state, "other"), "");
 
-    send(&mut state, epoch, Op::MembersReported { version: u64::MAX });
+    send(&mut state, epoch, report(u64::MAX, &[]));
     put(&mut state, "later", "r*", 0).unwrap();
     assert_eq!(unknown(&reread(&state), "room"), "");
     assert_eq!(state.unreported_for_app(None).join(","), "gw");
 
-    send(&mut state, epoch, Op::MembersReported { version: 0 });
+    for (excepted, expected) in [("", "gw"), ("shop", "")] {
+        send(&mut state, epoch, report(u64::MAX, &[excepted]));
+        assert_eq!(unknown(&reread(&state), "room"), expected);
+    }
+
+    send(&mut state, epoch, report(0, &[]));
     assert_eq!(unknown(&state, "room"), "gw");
 }
 

@@ -373,7 +373,7 @@ impl<A: DirectoryClient> Registrar<A> {
 
     fn queued(&self) -> usize {
         let connections = self.registers.len() + self.repeats.len() + self.unregisters.len();
-        let reports = usize::from(self.members.due_report().is_some());
+        let reports = usize::from(self.members.is_report_due());
         connections + self.joins.queued() + self.joins.queued_memberships() + reports
     }
 

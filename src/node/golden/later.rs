@@ -509,7 +509,13 @@ fn form_12_keeps_its_form_and_is_written_only_where_it_is_needed() {
         ],
         vec![batch(
             1,
-            vec![join("alice"), Op::MembersReported { version: 4 }],
+            vec![
+                join("alice"),
+                Op::MembersReported {
+                    version: 4,
+                    except_apps: vec!["shop".into()],
+                },
+            ],
         )],
         vec![batch(2, vec![join("bob"), join("carol"), join("dave")])],
         vec![Command::EndSession {

@@ -355,7 +355,10 @@ fn op_bytes(op: &Op) -> usize {
     NUMBERS
         + match op {
             Op::Register(r) => r.user.len() + r.device.len() + text(&r.remote) + text(&r.meta),
-            Op::Unregister { .. } | Op::MembersReported { .. } => 0,
+            Op::Unregister { .. } => 0,
+            Op::MembersReported { except_apps, .. } => {
+                except_apps.iter().map(|app| app.len() + 1).sum()
+            }
             Op::Meta { meta, .. } => meta.len(),
             Op::Join { topics } | Op::Leave { topics } => {
                 topics.iter().map(|topic| topic.len() + 2).sum()

@@ -8,14 +8,15 @@
 //!
 //! *Scans.* After a change of the rules, and in a new session, the registrar compares every
 //! subscription with the rules, in slices. When all joins of a scan are committed, it reports the
-//! version with which the scan began. While a membership is missing, it reports version 0.
+//! version with which the scan began. The report excepts the apps with a missing membership.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_directory::limits::EXCEPTED_APPS_MAX;
 use switchboard_directory::scope::Membership;
-use switchboard_directory::{MemberRules, Revision, Serial};
+use switchboard_directory::{MemberRules, Op, Revision, Serial};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::random::{self, Hashing};
 use tokio::time::Instant;
@@ -62,7 +63,16 @@ struct SessionMembers {
     scanned: Revision,
     /// Version of the last report.
     reported: Revision,
+    /// Apps that the last report has excepted.
+    excepted: Vec<Arc<str>>,
     is_report_lost: bool,
+}
+
+impl SessionMembers {
+    /// Apps that a report has to except. One beyond the limit stands for all apps.
+    fn incomplete_apps(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.missing.apps().take(EXCEPTED_APPS_MAX + 1)
+    }
 }
 
 /// Comparison of all subscriptions with the rules.
@@ -87,23 +97,28 @@ impl Members {
         self.session.needs_scan |= self.rules.version() > 0;
     }
 
-    /// Version that the directory has to be told.
-    pub(super) fn due_report(&self) -> Option<Revision> {
+    /// Whether the last report is out of date.
+    pub(super) fn is_report_due(&self) -> bool {
         let session = &self.session;
-        let version = if session.missing.is_empty() {
-            session.scanned
-        } else {
-            0
-        };
-        (version != session.reported || session.is_report_lost).then_some(version)
+        session.is_report_lost
+            || session.scanned != session.reported
+            || session.incomplete_apps().ne(&session.excepted)
     }
 
-    /// Takes that version for a batch.
-    pub(super) fn take_report(&mut self) -> Option<Revision> {
-        let version = self.due_report()?;
-        self.session.reported = version;
-        self.session.is_report_lost = false;
-        Some(version)
+    /// Takes a due report for a batch.
+    pub(super) fn take_report(&mut self) -> Option<Op> {
+        if !self.is_report_due() {
+            return None;
+        }
+
+        let session = &mut self.session;
+        session.reported = session.scanned;
+        session.excepted = session.incomplete_apps().cloned().collect();
+        session.is_report_lost = false;
+        Some(Op::MembersReported {
+            version: session.reported,
+            except_apps: session.excepted.clone(),
+        })
     }
 
     /// Records that the directory has refused a batch with a report.

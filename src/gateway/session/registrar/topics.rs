@@ -255,8 +255,8 @@ impl<A: DirectoryClient> Registrar<A> {
     /// `bytes_max` bytes.
     pub(super) fn due_joins(&mut self, seq: u64, topics_max: usize, bytes_max: usize) -> TopicOps {
         let mut due = TopicOps::default();
-        if let Some(version) = self.members.take_report() {
-            due.ops.push(Op::MembersReported { version });
+        if let Some(report) = self.members.take_report() {
+            due.ops.push(report);
             due.topics += 1;
         }
 
