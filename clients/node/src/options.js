@@ -44,7 +44,9 @@ export const NAMES = {
   rule: { known: [...CALL, 'topics', 'users', 'count', 'ageMs', 'bytes'] },
   memberRule: { known: [...CALL, 'topics', 'graceMs'], unsupported: ['users'] },
   removal: { known: CALL },
-  watch: { known: ['after', 'types', 'user', 'prefix', 'topic', 'offlineAfterMs', 'signal'] },
+  // Without `topic`, because programs that are older than that option may pass `topics` of their own.
+  watch: { known: ['after', 'types', 'user', 'prefix', 'offlineAfterMs', 'signal'] },
+  memberWatch: { known: ['topic'] },
   signer: { known: ['secret', 'privateKey', 'keyId', 'app', 'audience', 'issuer'], unsupported: ['ttlMs'] },
   rights: { known: ['ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'device', 'meta', ...POLICY, 'handover'] },
   lifetime: { known: ['ttlMs'] },

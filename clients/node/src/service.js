@@ -100,6 +100,8 @@ const PAGE = 1000;
 /** Longest wait of the cluster for the reports of its processes after a new member rule. */
 const MEMBER_RULE_WAIT_MS = 3000;
 
+const MEMBER_TYPES = /member\.(joined|left)|topic\.(occupied|vacated)/;
+
 /** Client of one cluster and app. Keep one for the whole process. */
 export class Service {
   #cluster;
@@ -530,6 +532,8 @@ export class Service {
    */
   async watch(options = {}) {
     checkNames(options, NAMES.watch);
+    if (MEMBER_TYPES.test(String(options.types))) checkNames(options, NAMES.memberWatch);
+
     // The lookup names a user that a key with patterns may see.
     const after = options.after ?? (await this.user(optionalUserName(options.user) || options.prefix || '-')).revision;
     return new Watch(this.#cluster, `${after}`, options);

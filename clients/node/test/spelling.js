@@ -46,6 +46,7 @@ const CALLS = [
   [(more) => service.members('t', more), ['maxStale']],
   [(more) => service.setMemberRule('rooms', { topics: ['room:*'], ...more }), ['grace', 'grace_ms', 'users']],
   [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter']],
+  [(more) => service.watch({ types: ['member.left'], ...more }), ['topics']],
   [(more) => signer.connection('a', more), ['ttl', 'ttlSecs', 'expiresIn', 'exp', 'devices', 'topic', 'maxConnections']],
   [(more) => signer.subscription('a', 't', more), ['ttl', 'expiresIn']],
   [(more) => new TokenSigner({ secret, ...more }), ['aud', 'key_id', 'ttl', 'ttlMs']],
