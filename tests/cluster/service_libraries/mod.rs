@@ -8,6 +8,7 @@ mod credentials;
 mod driver;
 mod failover;
 pub mod inbox;
+mod members;
 mod registry;
 mod registry_calls;
 mod scripts;
