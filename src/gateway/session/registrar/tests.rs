@@ -397,7 +397,7 @@ async fn nothing_waits_when_nothing_is_under_way_and_what_comes_meanwhile_is_gat
     let mut open = vec![bench.register("a").await];
     let began = Instant::now();
     while bench.world.batches() == 0 {
-        tokio::task::yield_now().await;
+        yield_now().await;
     }
     assert_eq!(began.elapsed(), Duration::ZERO, "no artificial wait");
     for _ in 0..10 {
@@ -473,7 +473,7 @@ async fn a_storm_on_one_topic_costs_a_few_operations_and_is_answered_when_it_is_
                 .subscriptions()
                 .unsubscribe(handle.serial(), &["room".into()]);
         }
-        tokio::task::yield_now().await;
+        yield_now().await;
     }
     told.extend(bench.subscribe(&open[7], "room").await);
     bench.idle().await;
