@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::callers::Protocol;
 use super::clients::{Clients, Dialect};
 use super::commands::{Load, users_at};
-use super::{System, servers};
+use super::{System, has_flag, servers};
 use crate::crowd::PATIENCE;
 use crate::floors::{Program, connect_within};
 use crate::processes::{Cluster, Process};
@@ -16,9 +16,17 @@ use crate::processes::{Cluster, Process};
 /// Port of each server, for clients and commands.
 const PORT: &str = "8000";
 
-/// Flag of every server in Node. While a server waits for its turn, V8 would collect garbage and
-/// drop compiled code, and the next turns would measure the compiler.
-pub(super) const NO_MEMORY_REDUCER: &str = "--no-memory-reducer";
+/// Flag that keeps V8 from dropping the compiled code of a server that waits for its turn.
+const NO_MEMORY_REDUCER: &str = "--no-memory-reducer";
+
+/// Flags of every server in Node. By default there are none, as in the servers of users.
+pub(super) fn node_flags() -> &'static [&'static str] {
+    if has_flag(NO_MEMORY_REDUCER) {
+        &[NO_MEMORY_REDUCER]
+    } else {
+        &[]
+    }
+}
 
 /// Processes that connect the servers.
 pub(super) struct Backend {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::peers::clients::Dialect;
-use crate::peers::fleet::NO_MEMORY_REDUCER;
+use crate::peers::fleet::node_flags;
 use crate::table::Target;
 
 pub(super) struct Framework {
@@ -73,13 +73,7 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         flag: "--socket.io",
         folder: "benches/cluster/peers/socket-io",
         libraries: &["clients/node", "benches/cluster/peers/ws-server"],
-        server: |folder| {
-            interpreted(
-                Path::new("node"),
-                &[NO_MEMORY_REDUCER],
-                &folder.join("rooms.js"),
-            )
-        },
+        server: |folder| interpreted(Path::new("node"), node_flags(), &folder.join("rooms.js")),
         dialect: Dialect::SocketIo,
         rate: 1000.0,
         warm_up_emits: 15_000,

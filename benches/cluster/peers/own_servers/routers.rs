@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::peers::clients::Dialect;
 use crate::peers::commands::{command, users_at};
-use crate::peers::fleet::{Backend, Fleet, NO_MEMORY_REDUCER};
+use crate::peers::fleet::{Backend, Fleet, node_flags};
 use crate::processes::Cluster;
 use crate::push::RATE;
 
@@ -59,7 +59,7 @@ pub(super) async fn start(
         let server = |[host, port, backend]: [&str; 3]| {
             let mut command = Command::new(&node);
             command
-                .arg(NO_MEMORY_REDUCER)
+                .args(node_flags())
                 .arg(script)
                 .args([host, port, router, backend, &ttl_ms]);
             command
