@@ -9,6 +9,7 @@ mod clients;
 mod commands;
 mod fleet;
 pub(crate) mod instructions;
+mod meter;
 pub(crate) mod own_servers;
 mod profile;
 pub(crate) mod servers;

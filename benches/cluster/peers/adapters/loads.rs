@@ -7,10 +7,10 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::meter::Meter;
 use crate::floors::connect;
 use crate::peers::commands::{Load, command, command_all, command_on, receivers_of};
 use crate::peers::fleet::Fleet;
+use crate::peers::meter::Meter;
 use crate::peers::{CLIENTS, servers};
 
 /// Emits in one command under saturation.

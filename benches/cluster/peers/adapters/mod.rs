@@ -3,7 +3,6 @@
 
 mod frameworks;
 mod loads;
-mod meter;
 
 use std::path::Path;
 use std::time::Duration;
