@@ -7,6 +7,7 @@ mod callers;
 pub(crate) mod calls;
 mod clients;
 mod commands;
+mod fixed_cost;
 mod fleet;
 pub(crate) mod instructions;
 mod meter;
@@ -29,9 +30,13 @@ use super::table::{Table, Target, median};
 use bare::Answer;
 use callers::{BATCH, Callers, NodeLibrary, Protocol};
 use clients::{Clients, Dialect};
+use meter::Meter;
 use servers::RedisAdapter;
 
 const CLIENTS: usize = 1000;
+
+/// Length of the idle measurement, in turns. In a full run it includes a ping to each client.
+const IDLE_TURNS: u32 = 15;
 
 pub(crate) fn has_flag(flag: &str) -> bool {
     std::env::args().any(|argument| argument == flag)
@@ -317,6 +322,7 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
             System::switchboard("Switchboard, encrypted streams", secured, 2).await,
         )));
     }
+    idle_cost(plan, &systems, report.table).await;
     let mut all = contenders(&systems, |system| {
         Callers::saturating(cluster.dir(), system, 1)
     });
@@ -351,6 +357,25 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
         report.bars.retain(|bar| {
             bar.label != format!("across, Node library: {}", servers::NCHAN_WITH_REDIS)
         });
+    }
+}
+
+/// Measures the CPU time of all systems at once, while their clients get no messages.
+async fn idle_cost(plan: Plan, systems: &[Option<Rc<System>>], table: &mut Table) {
+    // The work for the latest connects ends first.
+    sleep(plan.turn).await;
+
+    let mut meters = Vec::new();
+    for system in systems.iter().flatten() {
+        meters.push((system.name, Meter::start(&system.pids)));
+    }
+    let began = Instant::now();
+    sleep(plan.turn * IDLE_TURNS).await;
+
+    for (name, meter) in meters {
+        let percent = fixed_cost::percent_of_core(meter.us(), began.elapsed());
+        let what = format!("idle with {CLIENTS} clients, {name}");
+        table.line(&what, "% of a core", Target::None, percent, None);
     }
 }
 

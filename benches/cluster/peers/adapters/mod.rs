@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::fleet::{Backend, Fleet};
-use super::{Plan, has_flag, servers};
+use super::{Plan, fixed_cost, has_flag, servers};
 use crate::processes::Cluster;
 use crate::table::{Table, Target, median, shown};
 use frameworks::{FRAMEWORKS, Framework, Setup};
@@ -66,6 +66,7 @@ pub(crate) async fn run(table: &mut Table) {
             comparison.start(&folder).await;
             if !has_flag("--joins") {
                 comparison.emits().await;
+                comparison.fixed_costs().await;
             }
             comparison.joins().await;
         }
@@ -210,6 +211,18 @@ impl Comparison<'_> {
             })
             .await;
         self.lines(what, "bytes", &bytes, |_| Target::AtMost(HEARTBEAT_BYTES));
+    }
+
+    async fn fixed_costs(&mut self) {
+        let rounds = self.plan.rounds.min(fixed_cost::ROUNDS);
+        let rate = self.framework.rate;
+        let turn = self.plan.turn;
+
+        let measure = async |fleet: &Fleet| fixed_cost::measure(fleet, rate, turn).await;
+        let results = self.in_turns("fixed cost", rounds, measure).await;
+        for ((what, unit), figures) in fixed_cost::MEASURES.into_iter().zip(results) {
+            self.lines(what, unit, &figures, |_| Target::None);
+        }
     }
 
     /// The floor has no rooms, and only its CPU time is compared.

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::callers::Callers;
 use super::commands::Load;
 use super::fleet::Fleet;
-use super::{Contender, Plan, has_flag, in_turns, servers};
+use super::{Contender, Plan, fixed_cost, has_flag, in_turns, servers};
 use crate::processes::Cluster;
 use crate::push::RATE;
 use crate::table::{Table, Target, median};
@@ -137,6 +137,7 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
     )
     .await;
     latency(&paced, &fleets, table);
+    fixed_costs(plan, count, &fleets, table).await;
     for fleet in &fleets {
         let what = format!(
             "read by an uninvolved server for each push, {count} servers, {}",
@@ -182,6 +183,25 @@ async fn cpu(
             costs[0].cpu_us,
             beside,
         );
+    }
+}
+
+/// Measures the fixed cost of each fleet and that of a further push, in turns.
+async fn fixed_costs(plan: Plan, count: usize, fleets: &[Fleet], table: &mut Table) {
+    let mut results: Vec<Vec<[f64; 5]>> = vec![Vec::new(); fleets.len()];
+    for _ in 0..plan.rounds.min(fixed_cost::ROUNDS) {
+        for (fleet, rounds) in fleets.iter().zip(&mut results) {
+            rounds.push(fixed_cost::measure(fleet, RATE, plan.turn).await);
+        }
+    }
+
+    for (n, (measure, unit)) in fixed_cost::MEASURES.into_iter().enumerate() {
+        for (fleet, rounds) in fleets.iter().zip(&results) {
+            let values: Vec<f64> = rounds.iter().map(|round| round[n]).collect();
+            let what = format!("{measure}, {count} servers, {}", fleet.system.name);
+            println!("  {what}, each round: {values:.1?}");
+            table.line(&what, unit, Target::None, median(&values).0, None);
+        }
     }
 }
 
