@@ -259,7 +259,8 @@ impl<'a> Caller<'a> {
     async fn ask(&mut self, (path, body): &(String, String)) {
         if self.protocol == Protocol::Http {
             let answer = post(self.stream.get_mut(), self.address, path, body).await;
-            assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+            // Nchan answers 201 or 202.
+            assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
             return;
         }
         self.stream

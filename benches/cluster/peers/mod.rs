@@ -28,7 +28,7 @@ use super::processes::Cluster;
 use super::push::{CALLERS, RATE, Receivers};
 use super::table::{Table, Target, median};
 use bare::Answer;
-use callers::{BATCH, Callers, NodeLibrary, Protocol};
+use callers::{BATCH, Callers, Exchange, NodeLibrary, Protocol};
 use clients::{Clients, Dialect};
 use meter::Meter;
 use servers::RedisAdapter;
@@ -293,6 +293,19 @@ async fn one_server(plan: Plan, report: &mut Report<'_>) {
     )
     .await;
     report.cpu(what, &costs, servers::NCHAN, Target::RatioAtMost(1.2));
+    without_wrk(plan, what, &systems[..2], report.table).await;
+}
+
+/// Repeats the single pushes with callers in this process. A driver shares the cores with the
+/// servers, so its speed changes how many requests a server finds at each wake-up.
+async fn without_wrk(plan: Plan, route: &str, systems: &[Option<Rc<System>>], table: &mut Table) {
+    let route = format!("{route}, without wrk");
+    let all = contenders(systems, |system| Callers::single(system, Exchange::Push));
+    let costs = in_turns(plan, &route, all).await;
+
+    let what = format!("CPU time of a push, {route}");
+    let beside = costs.get(1).map(|peer| (peer.name, peer.cpu_us));
+    table.line(&what, "us", Target::None, costs[0].cpu_us, beside);
 }
 
 async fn across(plan: Plan, report: &mut Report<'_>) {
@@ -341,6 +354,7 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
         servers::NCHAN_WITH_REDIS,
         Target::RatioAtMost(1.0),
     );
+    without_wrk(plan, "across", &systems[..2], report.table).await;
     if let [own, floor] = *library {
         let rival = singles
             .iter()
