@@ -16,7 +16,7 @@ const IDLE: usize = 15_000;
 const LISTENERS: usize = 10_000;
 
 /// Clients that connect at the same time while the maximum rate of arrivals is measured.
-const ARRIVING: usize = 256;
+pub(crate) const ARRIVING: usize = 256;
 
 const ROUNDS: usize = 3;
 

@@ -59,7 +59,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 35] = [
+const PARTS: [(&str, Part); 36] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
@@ -84,6 +84,7 @@ const PARTS: [(&str, Part); 35] = [
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),
     ("fanout", |table| Box::pin(gateways::fanout(table))),
+    ("fanout-nchan", |table| Box::pin(peers::fanout::run(table))),
     ("uploads", |table| Box::pin(uploads::run(table))),
     ("abuse", |table| Box::pin(abuse::run(table))),
     ("failover", |table| Box::pin(failover::run(table))),

@@ -7,6 +7,7 @@ mod callers;
 pub(crate) mod calls;
 mod clients;
 mod commands;
+pub(crate) mod fanout;
 mod fixed_cost;
 mod fleet;
 pub(crate) mod instructions;

@@ -132,7 +132,7 @@ pub(crate) fn nginx(
     });
     // With its default of shared memory, Nchan drops messages after a few fast turns.
     let text = format!(
-        "load_module {MODULE}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 4096; }}
+        "load_module {MODULE}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 8192; }}
          http {{ access_log off; keepalive_requests 1000000000; nchan_shared_memory_size 2g; {upstream}
            server {{ listen {address}; {limits}
              location /ws {{ nchan_subscriber; nchan_channel_id $arg_user; {pass} }}
