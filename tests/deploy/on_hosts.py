@@ -1,4 +1,4 @@
-"""The procedures of maintenance.md, draining.md, backup.md and backup-messages.md, in sequence.
+"""The procedures of maintenance.md, draining.md, backup.md and message-store.md, in sequence.
 
 A host is a name with a loopback address. A forwarder stands in for the load balancer.
 """
@@ -261,7 +261,7 @@ class Hosts:
         self.wipe(self.other(data))
 
     def lose_disk_and_store(self, data: Data) -> None:
-        manual.follow("backup-messages.md", "Save", {SAVE_SYNOPSIS: "messages.backup --overwrite"})
+        manual.follow("message-store.md", "Save", {SAVE_SYNOPSIS: "messages.backup --overwrite"})
         saved = data.messages.contents()
         data.check()
         self.wipe(self.keeper(data))
@@ -270,7 +270,7 @@ class Hosts:
 
     def rescue(self, folder: str, data: Data) -> None:
         Path("rescued").unlink(missing_ok=True)
-        manual.follow("backup-messages.md", "Rescue from a data directory", {"DIR": folder, "FILE": "rescued"})
+        manual.follow("message-store.md", "Rescue from a data directory", {"DIR": folder, "FILE": "rescued"})
         data.return_to(data.backup())
 
     def replace_dead_store(self, data: Data) -> None:
@@ -297,7 +297,7 @@ class Hosts:
 
     def restore(self, data: Data) -> None:
         self.save_snapshot()
-        manual.follow("backup-messages.md", "Save", {SAVE_SYNOPSIS: "messages.backup --overwrite"})
+        manual.follow("message-store.md", "Save", {SAVE_SYNOPSIS: "messages.backup --overwrite"})
         backup = data.backup()
         data.check()
         self.restore_snapshot()

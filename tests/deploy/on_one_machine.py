@@ -105,7 +105,7 @@ class Machine:
         self.restore_snapshot()
         Path("rescued").unlink(missing_ok=True)
         examples = {"DIR": "old/directory", "FILE": "rescued"}
-        manual.follow("backup-messages.md", "Rescue from a data directory", examples)
+        manual.follow("message-store.md", "Rescue from a data directory", examples)
         data.return_to(data.backup())
 
 

@@ -17,7 +17,7 @@ use crate::suite::{
 pub(super) fn documented_rights() -> String {
     let manual = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/operate/message-store-redis.md"
+        "/../../docs/operate/message-store.md"
     ));
     let manual = manual.unwrap();
     let (_, rest) = manual
