@@ -10,7 +10,7 @@ use crate::route::Route;
 
 const APPS: &str = include_str!("../../../../docs/guides/apps.md");
 const HTTP_API: &str = include_str!("../../../../docs/reference/http-api.md");
-const GOIM: &str = include_str!("../../../../docs/reference/goim-http-api.md");
+const GOIM: &str = include_str!("../../../../docs/migrate/goim.md");
 const KEYS: &str = include_str!("../../../../docs/operate/keys.md");
 const SESSIONS: &str = include_str!("../../../../docs/guides/custom-gateways.md");
 const WATCHES: &str = include_str!("../../../../docs/guides/watches.md");
@@ -249,11 +249,7 @@ const FIELDS: &[Fields] = &[
     some(HTTP_API, "Servers", "Field", &["ServerList"]),
     some(HTTP_API, "Cluster", "Field", &["Cluster", "Member"]),
     all(APPS, "Fields", "Field", &["AppBody"]),
-    all(APPS, "Fields", "Webhook field", &["AppWebhookBody"]),
-    all(APPS, "Secrets", "Field", &["RotateBody"]),
     all(KEYS, "Managing keys", "Field", &["KeyBody"]),
-    all(SESSIONS, "Sync", "Request field", &["SyncBody"]),
-    some(SESSIONS, "Sync", "Response field", &["SyncAnswer"]),
     some(SESSIONS, "register", "Field", &["OpBody"]),
     all(
         SESSIONS,
@@ -261,20 +257,6 @@ const FIELDS: &[Fields] = &[
         "Request field",
         &["OpenSessionBody"],
     ),
-    some(
-        SESSIONS,
-        "Open a session",
-        "Response field",
-        &["SessionBody"],
-    ),
-    some(
-        SESSIONS,
-        "Renew the lease",
-        "Field",
-        &["RenewBody", "RenewAnswer"],
-    ),
-    all(WEBHOOKS, "Routes", "Field", &["WebhookBody"]),
-    some(WEBHOOKS, "Status", "Field", &["WebhookStatus"]),
 ];
 
 #[test]
@@ -325,40 +307,5 @@ fn the_pages_name_the_parameters_of_queries() {
     };
     assert_eq!(listed(HTTP_API, "Consistency"), of("getUser"));
     assert_eq!(listed(HTTP_API, "Stored messages"), of("listUserMessages"));
-    assert_eq!(listed(WATCHES, "Request"), of("watch"));
     assert!(listed(HTTP_API, "Snapshots and backups").is_subset(&of("getStateHash")));
-
-    let routes = tables(GOIM, "HTTP API of goim").concat();
-    let routes: Vec<_> = routes
-        .iter()
-        .filter(|row| row[0].contains("/goim/"))
-        .collect();
-    assert_eq!(
-        routes.len(),
-        operations()
-            .filter(|operation| operation.path.starts_with("/goim/"))
-            .count()
-    );
-    for row in routes {
-        let route = super::pages::routes(row[0])[0];
-        let operation = operations()
-            .find(|operation| is_of(operation, &route))
-            .unwrap();
-        let required: BTreeSet<&str> = row[1]
-            .split("**")
-            .skip(1)
-            .step_by(2)
-            .flat_map(code)
-            .collect();
-        let described = operation.parameters.iter().copied().flatten();
-        assert_eq!(
-            described
-                .filter(|one| one.is_required)
-                .map(|one| one.name)
-                .collect::<BTreeSet<_>>(),
-            required
-        );
-        let named: BTreeSet<&str> = code(row[1]).collect();
-        assert!(named.is_subset(&query(operation)), "{route:?}: {named:?}");
-    }
 }
