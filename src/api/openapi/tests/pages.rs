@@ -249,7 +249,6 @@ const FIELDS: &[Fields] = &[
     some(HTTP_API, "Servers", "Field", &["ServerList"]),
     some(HTTP_API, "Cluster", "Field", &["Cluster", "Member"]),
     all(APPS, "Fields", "Field", &["AppBody"]),
-    all(KEYS, "Managing keys", "Field", &["KeyBody"]),
     some(SESSIONS, "register", "Field", &["OpBody"]),
     all(
         SESSIONS,
