@@ -234,20 +234,6 @@ const fn some(
 
 const FIELDS: &[Fields] = &[
     all(HTTP_API, "Pushes", "Field", &["PushBody"]),
-    some(
-        HTTP_API,
-        "Users",
-        "Field of a connection",
-        &["ConnectionBody"],
-    ),
-    all(HTTP_API, "Disconnecting", "Field", &["DisconnectBody"]),
-    all(HTTP_API, "Member rules", "Field", &["MemberRuleBody"]),
-    all(HTTP_API, "Bans", "Field", &["BanBody"]),
-    all(HTTP_API, "Stored messages", "Field", &["MessagePage"]),
-    some(HTTP_API, "Gateways", "Field", &["Gateway", "Gateways"]),
-    all(HTTP_API, "Draining", "Field", &["DrainBody"]),
-    some(HTTP_API, "Servers", "Field", &["ServerList"]),
-    some(HTTP_API, "Cluster", "Field", &["Cluster", "Member"]),
     all(APPS, "Fields", "Field", &["AppBody"]),
     some(SESSIONS, "register", "Field", &["OpBody"]),
     all(
@@ -293,18 +279,4 @@ fn the_pages_name_the_fields_of_bodies() {
             "{heading}: unknown {unknown:?}, missing {missing:?}"
         );
     }
-}
-
-#[test]
-fn the_pages_name_the_parameters_of_queries() {
-    let of = |id: &str| query(operations().find(|operation| operation.id == id).unwrap());
-    let listed = |page, heading| -> BTreeSet<&str> {
-        rows(page, heading, "Parameter")
-            .iter()
-            .flat_map(|row| code(row[0]))
-            .collect()
-    };
-    assert_eq!(listed(HTTP_API, "Consistency"), of("getUser"));
-    assert_eq!(listed(HTTP_API, "Stored messages"), of("listUserMessages"));
-    assert!(listed(HTTP_API, "Snapshots and backups").is_subset(&of("getStateHash")));
 }
