@@ -1,7 +1,10 @@
-"""Run of the commands in the README and in Getting started, as printed.
+"""Run of the commands in the README, in Getting started and in the tutorial, as printed.
 
 Each `sh` block runs in a shell of its own, as in a new terminal. Each line of a block of output must
 appear in the output of a block above it, after the line before it in the same output.
+
+A `js` block with a file name in its first line is saved, and other code is left alone. A block that
+sets the PATH prepares every later shell. The words "stop `COMMAND` with Ctrl-C" end that command.
 
 The commands use default addresses, so they run only in a new network namespace with nothing but
 loopback. A PID namespace ends every process that remains when the script ends.
@@ -25,15 +28,28 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from pages import CANNOT_RUN, ROOT, Block, blocks
+from pages import CANNOT_RUN, ROOT, Block, blocks, line_of
 
 PAGES = ["README.md", "docs/start/getting-started.md"]
+
+# It needs the program of the pages before it. It leaves data in `target`, so a real build omits it.
+TUTORIAL = "docs/start/tutorial.md"
+
+FILE_NAME = re.compile(r"// (\w+\.js)\n")
+STOP = re.compile(r"[Ss]top\s+`([^`]+)`\s+with\s+Ctrl-C")
 
 # Time limits in seconds: for one step, for a whole run, and the addition to both for a real build.
 STEP_LIMIT, RUN_LIMIT, BUILD_LIMIT = 60, 240, 3600
 
 # Commands that keep running, each with the output that shows that it is ready.
-LONG_RUNNING = {"-- dev": '"ready":true', "wscat": '"type":"welcome"', "/v1/watch": '"type":"progress"'}
+LONG_RUNNING = {
+    "-- dev": '"ready":true',
+    "switchboard dev": '"ready":true',
+    "wscat": '"type":"welcome"',
+    "/v1/watch": '"type":"progress"',
+    "node customer.js": "connected to",
+    "node login.js": "listening",
+}
 
 # Fields whose values differ between runs. Only their types are compared.
 VARYING = {"id", "connection", "epoch", "granted", "revision", "as_of_revision"}
@@ -147,16 +163,42 @@ def await_block(terminal: Terminal, limit: float) -> None:
         raise Mismatch(f"line {block.line}: the commands ended with exit code {process.returncode}")
 
 
+def steps(page: str) -> list[Block]:
+    """Steps of a reader in their order: commands (`sh`), their ends (`stop`), and expected output."""
+    found = [Block("stop", stop[1], line_of(page, stop.start())) for stop in STOP.finditer(page)]
+    preparation = ""
+    for block in blocks(page):
+        if block.text.startswith("export PATH="):
+            preparation = block.text
+        elif block.language == "sh":
+            found.append(Block("sh", preparation + block.text, block.line))
+        elif name := FILE_NAME.match(block.text):
+            found.append(Block("sh", f"{preparation}cat >{name[1]} <<'END'\n{block.text}END\n", block.line))
+        elif block.language not in ("js", "mermaid"):
+            found.append(block)
+    return sorted(found, key=lambda step: step.line)
+
+
+def stop_command(terminals: list[Terminal], step: Block) -> None:
+    for terminal in terminals:
+        if step.text in terminal.block.text and terminal.process.poll() is None:
+            terminal.stop()
+            return
+    raise Mismatch(f"line {step.line}: {step.text} does not run")
+
+
 def follow(page: str, folder: Path, environment: dict[str, str], logs: Path, step_limit: float) -> bool:
     """Follows a page from top to bottom, and reports whether everything was as printed."""
     terminals: list[Terminal] = []
     compared = 0
     try:
-        for block in blocks((ROOT / page).read_text(encoding="utf-8")):
+        for block in steps((ROOT / page).read_text(encoding="utf-8")):
             if block.language == "sh":
                 terminals.append(Terminal(block, folder, environment, logs / f"{Path(page).stem}-{block.line}"))
                 await_block(terminals[-1], step_limit)
-            elif block.language != "mermaid":
+            elif block.language == "stop":
+                stop_command(terminals, block)
+            else:
                 for expected in block.text.splitlines():
                     await_output(terminals, expected, block.line)
                     compared += 1
@@ -191,7 +233,8 @@ def write_script(path: Path, text: str) -> None:
 def run_pages(options: argparse.Namespace, scratch: Path) -> bool:
     tools, checkout = scratch / "bin", scratch / "checkout"
     tools.mkdir()
-    checkout.mkdir()
+    for library in ("clients/js", "clients/node"):
+        shutil.copytree(ROOT / library, checkout / library, ignore=shutil.ignore_patterns("node_modules", "target"))
     if options.build:
         run = f'exec {shlex.quote(shutil.which("cargo") or "false")} "$@"'
     else:
@@ -212,7 +255,8 @@ def run_pages(options: argparse.Namespace, scratch: Path) -> bool:
         "npm_config_cache": str(scratch / "npm"),
     }
     folder, step_limit = (ROOT, STEP_LIMIT + BUILD_LIMIT) if options.build else (checkout, STEP_LIMIT)
-    return all(follow(page, folder, environment, scratch, step_limit) for page in PAGES)
+    pages = PAGES if options.build else [*PAGES, TUTORIAL]
+    return all(follow(page, folder, environment, scratch, step_limit) for page in pages)
 
 
 def network_namespace() -> str:

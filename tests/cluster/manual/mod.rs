@@ -43,7 +43,7 @@ async fn links_and_anchors_exist_and_the_index_lists_every_page() {
 }
 
 #[tokio::test]
-async fn the_readme_and_getting_started_work_as_printed() {
+async fn the_readme_getting_started_and_the_tutorial_work_as_printed() {
     if ["unshare", "bash", "curl", "npx"]
         .into_iter()
         .any(|program| installed(program).is_none())
