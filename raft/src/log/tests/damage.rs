@@ -1,5 +1,5 @@
 //! Effects of damage, region by region. The one rule: nothing that was acknowledged before the last
-//! record is ever lost or altered in silence. `docs/internals/storage.md` describes the regions.
+//! record is ever lost or altered in silence. `docs/internals/storage.md` describes the outcomes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -136,8 +136,7 @@ async fn outcome(dir: &Path, engine: LogEngine, whole: &LogContents, what: &str)
     }
 }
 
-/// Region of a byte, in the words of `docs/internals/storage.md`, and the allowed outcomes of a
-/// flipped bit there.
+/// Region of a byte, and the allowed outcomes of a flipped bit there.
 fn region(
     engine: LogEngine,
     files: &Files,
