@@ -44,7 +44,8 @@ async fn users_are_found_by_their_start_and_odd_names_have_pages() {
     browser.run(json!(["click", "link", "."])).await;
     browser.sees(&["1 subscriber at 1 gateway"]).await;
 
-    let rule = ["member-rules", "set", "rooms", "--topics", "room:*"];
+    let api = format!("--api={}", cluster.node(1).api());
+    let rule = ["member-rules", "set", "rooms", "--topics=room:*", &api];
     assert_eq!(cluster.verb(&rule).await.code, 0);
     let markup = format!("{}&topics=room:7", encoded("<b>eve</b>"));
     clients.push(cluster.connect("gw-1", &markup).await);
