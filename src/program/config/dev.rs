@@ -10,6 +10,7 @@ use switchboard_node as node;
 
 use super::ConfigError;
 use super::limits::{ClientLimitArgs, ServiceLimitArgs};
+use super::members::MemberLimitArgs;
 use super::message_store::{MessageStoreArgs, StoreSizeArgs};
 use super::origins::CorsArgs;
 use super::pings::PingArgs;
@@ -116,6 +117,10 @@ pub struct DevArgs {
     /// Limits of services.
     #[command(flatten)]
     pub service_limits: ServiceLimitArgs,
+
+    /// Limit of member rules.
+    #[command(flatten)]
+    pub member_limit: MemberLimitArgs,
 }
 
 /// Ports of a development cluster.
@@ -203,6 +208,7 @@ impl DevArgs {
             );
         }
         self.store_size.size_max()?;
+        self.member_limit.checked()?;
 
         let (_, election_max) = node::Settings::default().election;
         lease::check(self.lease, election_max).map_err(|why| ConfigError(format!("--lease: {why}")))

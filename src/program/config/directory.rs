@@ -18,6 +18,7 @@ use switchboard_runtime::secrets::SECRET_CHARS_MIN;
 use super::backups::BackupArgs;
 use super::goim_nodes::GoimNodesArgs;
 use super::limits::{HEADING, ServiceLimitArgs, check_range, number};
+use super::members::MemberLimitArgs;
 use super::message_store::{MessageStoreArgs, StoreSizeArgs};
 use super::origins::CorsArgs;
 use super::security::SecurityArgs;
@@ -136,9 +137,9 @@ pub struct DirectoryArgs {
     #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_PROPOSALS_MAX", default_value_t = Settings::default().proposals_max)]
     pub proposals_max: usize,
 
-    /// Maximum pairs of topic and member in each app, under member rules. The same on all nodes
-    #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_MEMBERSHIPS_MAX", default_value_t = Settings::default().memberships_max)]
-    pub memberships_max: u64,
+    /// Limit of member rules.
+    #[command(flatten)]
+    pub member_limit: MemberLimitArgs,
 
     /// File with fixed apps, in TOML or JSON. The same file on all nodes
     #[arg(long, value_name = "FILE", env = "SWITCHBOARD_APPS_FILE")]
@@ -294,12 +295,6 @@ impl DirectoryArgs {
             ));
         }
         check_range("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
-        check_range(
-            "memberships-max",
-            self.memberships_max,
-            1..=1_000_000_000,
-            number,
-        )?;
 
         let security = self.security.load(PeerName::node(id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
@@ -344,7 +339,7 @@ impl DirectoryArgs {
             retain_events: self.retain_events,
             retain_bytes: self.retain_bytes,
             proposals_max: self.proposals_max,
-            memberships_max: self.memberships_max,
+            memberships_max: self.member_limit.checked()?,
             api,
             webhook_dead_after: self.webhook_dead_after,
             secrets: security.secrets,

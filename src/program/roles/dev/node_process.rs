@@ -95,6 +95,7 @@ fn settings(args: &DevArgs, spec: ProcessSpec, own: NodeSpec) -> Result<Settings
         apps,
         preset_rule: Some(inboxes()),
         api: args.api()?,
+        memberships_max: args.member_limit.checked()?,
         message_store: args.store.engine()?,
         message_store_max_size: args.store_size.size_max()?,
         ..Settings::default()
