@@ -33,7 +33,7 @@ export default defineConfig(
   {
     files: scriptsIn(
       'clients/{conformance,node}',
-      'examples/{agents,node,own-servers}',
+      'examples/{agents,node,own-servers,prices}',
       'src/web/console/tests',
       'tests/cluster/pusher',
     ),
