@@ -10,6 +10,7 @@ import { memberRuleBody, memberRuleOf, topicUsersOf, userTopicsOf } from './memb
 import { ruleBody, ruleOf } from './message-rules.js';
 import { readMessages } from './messages.js';
 import { NAMES } from './options.js';
+import { parsePattern } from './patterns.js';
 import { checkPush, errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
 import { checkNames } from './spelling.js';
 import { byUser, optionalUserName, userName, userNames } from './users.js';
@@ -534,9 +535,17 @@ export class Service {
     checkNames(options, NAMES.watch);
     if (MEMBER_TYPES.test(String(options.types))) checkNames(options, NAMES.memberWatch);
 
-    // The lookup names a user that a key with patterns may see.
-    const after = options.after ?? (await this.user(optionalUserName(options.user) || options.prefix || '-')).revision;
+    const after = options.after ?? (await this.#lookUpWatched(options)).revision;
     return new Watch(this.#cluster, `${after}`, options);
+  }
+
+  /**
+   * Looks up a user or a topic that a key with patterns may see, if it may have this watch.
+   * @param {MemberWatchOptions} options
+   */
+  #lookUpWatched({ user, prefix, topic }) {
+    const name = optionalUserName(user) || prefix;
+    return topic && !name ? this.topic(parsePattern(topic).join('-')) : this.user(name || '-');
   }
 
   /** Ends all watches, and closes the connections to the cluster. */

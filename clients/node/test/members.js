@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
+import { Service } from 'switchboard-service';
 import { connect, listen, openReadyServer } from './socket-io-testbed.js';
 import { LIMIT, addClient, apis, connectClient, eventually, openRegistry, range, service } from './testbed.js';
 
@@ -63,6 +64,22 @@ test('a service sets a rule, reads all pages, and watches from their revision', 
 
   assert.equal(await service.deleteMemberRule('rooms'), true);
   assert.equal(await service.deleteMemberRule('rooms'), false);
+});
+
+test('a watch of topics starts with a lookup that a key with patterns may make', LIMIT, async (t) => {
+  /** @type {string[]} */
+  const paths = [];
+  const api = await serve(t, async (request, response) => {
+    paths.push(decodeURIComponent(`${request.url}`));
+    const answer = await fetch(`${apis[0]}${request.url}`);
+    response.writeHead(answer.status, { 'Content-Type': 'application/json' }).end(await answer.text());
+  });
+  const reader = new Service({ apis: [api], deadlineMs: LIMIT.timeout });
+  t.after(() => reader.close());
+
+  await reader.watch({ types: ['member.joined'], topic: 'acme:*' });
+  await reader.watch({ types: ['member.joined'], topic: 'acme:*', user: 'acme:ann' });
+  assert.deepEqual([...new Set(paths)], ['/v1/topics/acme:-', '/v1/users/acme:ann']);
 });
 
 test('a registry with a deliverUrl has members, and passes by an address that refuses them', LIMIT, async (t) => {

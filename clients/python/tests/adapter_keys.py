@@ -1,4 +1,4 @@
-"""Tests of both adapters in a secured cluster, with keys that lack a role."""
+"""Tests in a secured cluster: adapters with keys that lack a role, and a key with patterns."""
 
 import json
 import os
@@ -14,11 +14,14 @@ from channels_kit import ChannelsTest, note
 from kit import PATIENCE, eventually, unique
 from socketio_kit import ManagerTest
 
-from switchboard_service import SwitchboardError
+from switchboard_service import Service, SwitchboardError
 from switchboard_service.socketio import AsyncSwitchboardManager
 
 settings: dict[str, dict[str, Any]] = {}
 """Settings of an adapter by the only role of its key."""
+
+reader: dict[str, Any] = {}
+"""Settings of a service whose key has patterns."""
 
 
 def setUpModule() -> None:
@@ -38,15 +41,23 @@ def setUpModule() -> None:
     with httpx.Client(base_url=api, verify=ca, headers=headers, timeout=PATIENCE, trust_env=False) as http:
         for role in "push", "gateway":
             settings[role] = {"apis": api, "ca": ca, "key": create_key(http, role)}
+        reader.update(apis=api, ca=ca, key=create_key(http, "read", users=["acme:*"], topics=["acme:*"]))
 
 
-def create_key(http: httpx.Client, role: str) -> str:
+def create_key(http: httpx.Client, role: str, **patterns: list[str]) -> str:
     # On a busy machine, the cluster can give up a write.
     for _ in range(20):
-        response = http.post("/v1/keys", json={"name": unique(role), "roles": [role]})
+        response = http.post("/v1/keys", json={"name": unique(role), "roles": [role], **patterns})
         if not response.is_server_error:
             break
     return str(response.raise_for_status().json()["key"])
+
+
+class WatchTest(unittest.TestCase):
+    def test_a_key_with_patterns_starts_a_watch_of_its_topics(self) -> None:
+        with Service(**reader, deadline=PATIENCE) as service:
+            for topic in "acme:7", "acme:*":
+                self.assertTrue(service.watch(topic=topic, types=["member.joined"]).mark)
 
 
 class LayerTest(ChannelsTest):

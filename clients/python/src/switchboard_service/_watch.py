@@ -13,8 +13,9 @@ from ._encoding import listed, milliseconds, query
 from ._errors import SwitchboardError, is_transient
 from ._events import Change, Compacted, event_of
 from ._failover import Call, Cluster, backoff
-from ._lookups import User, user
+from ._lookups import Topic, User, topic, user
 from ._options import AnyWatchOptions, check
+from ._patterns import literals_of
 from ._processes import Process, abandon, this_process
 from ._reading import read_json
 from ._transport import AsyncTransport, Transport
@@ -31,9 +32,12 @@ else:
     C = TypeVar("C", covariant=True)
 
 
-def start(options: AnyWatchOptions) -> Call[User]:
-    """Lookup for the current revision. It names a user that a key with patterns may see."""
-    return user(optional_user_name(options.get("user")) or options.get("prefix") or "-", {})
+def start(options: AnyWatchOptions) -> Call[User | Topic]:
+    """Lookup for the current revision. It names a user or topic that a key with patterns sees."""
+    name = optional_user_name(options.get("user")) or options.get("prefix")
+    pattern = options.get("topic")
+    call = topic("-".join(literals_of(pattern)), {}) if pattern and not name else user(name or "-", {})
+    return cast("Call[User | Topic]", call)
 
 
 class _Position(Generic[C]):
