@@ -3,6 +3,8 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.IntStream;
 import switchboard.service.MemberRule;
+import switchboard.service.Policy;
+import switchboard.service.RegisterOptions;
 import switchboard.service.Registration;
 import switchboard.service.Registry;
 import switchboard.service.Service;
@@ -32,6 +34,36 @@ final class MemberTests extends Fixture {
         aLateRuleCoversSubscribers();
         onlyTheLastSocketLeaves();
         theLimitRefusesOnlyNewSubscriptions();
+    }
+
+    void aLateTakeoverLeavesNoConfirmationBehind() throws Exception {
+        String api = "http://" + ownCluster("--memberships-max=1").path("api").asText();
+        await(service(api).setMemberRule(MemberRule.named("rooms").forTopics("room:*").grace(Duration.ZERO)));
+        Relay relay = owned(new Relay(api));
+        registry = owned(settings(relay.url).build());
+        alice = connect(registry, "alice", new Inbox()).registration;
+
+        // The outage makes the takeover late, so one batch has these joins and their leaves.
+        cutOff(relay);
+        CompletableFuture<Void> joins = CompletableFuture.allOf(alice.join(ROOM), alice.join("news"));
+        Registration newer = registry.register("alice", new Inbox(), RegisterOptions.of(Policy.newestWins()));
+        await(joins);
+        relay.mode = Relay.Mode.OPEN;
+        eventually("all changes have results", () -> registry.status().pendingChanges() == 0);
+
+        await(registry.register("bob", new Inbox()).join("room:full"));
+        equal("too_large", failure(SwitchboardException.class, () -> newer.join(ROOM)).code());
+
+        long cutAt = System.nanoTime();
+        cutOff(relay);
+        await(newer.join("news"));
+        check(Duration.ofNanos(System.nanoTime() - cutAt).toSeconds() >= 2, "the join waits for the outage");
+        relay.mode = Relay.Mode.OPEN;
+    }
+
+    private void cutOff(Relay relay) throws Exception {
+        relay.cut();
+        eventually("the stream is closed", () -> registry.status().carrier() == null);
     }
 
     private void aLateRuleCoversSubscribers() throws Exception {

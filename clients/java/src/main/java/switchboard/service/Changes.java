@@ -30,6 +30,14 @@ final class Changes {
         Change(ObjectNode operation, Runnable onTaken, Consumer<JsonNode> onResult) {
             this(() -> operation, () -> false, onTaken, onResult);
         }
+
+        /**
+         * Leave that withdraws the confirmation of its join. The result does so again, because a
+         * late takeover can put both into one batch.
+         */
+        static Change leave(ObjectNode operation, Runnable withdraw) {
+            return new Change(operation, withdraw, result -> withdraw.run());
+        }
     }
 
     /** Changes in no batch yet, by the serial, topic or membership that they concern. */

@@ -180,7 +180,7 @@ final class Memberships {
             holders.remove(key);
             if (!refused.remove(key)) {
                 ObjectNode leave = key.operation("leave_member");
-                changes.toggle(key, new Changes.Change(leave, () -> confirmed.remove(key), result -> { }));
+                changes.toggle(key, Changes.Change.leave(leave, () -> confirmed.remove(key)));
             }
         }
     }

@@ -135,8 +135,7 @@ final class Topics {
         members.bySerial.remove(socket.serial);
         if (members.bySerial.isEmpty()) {
             topics.remove(topic);
-            changes.toggle(topic,
-                    new Changes.Change(operation("leave", topic), () -> confirmed.remove(topic), result -> { }));
+            changes.toggle(topic, Changes.Change.leave(operation("leave", topic), () -> confirmed.remove(topic)));
         }
 
         changed(topic, members);
