@@ -5,6 +5,8 @@
 //! are packed like the pairs in a leaf: a general map would follow a pointer for each comparison,
 //! and with millions of names most of those miss the cache.
 
+pub(super) mod abbreviated;
+
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
@@ -224,13 +226,17 @@ fn prefetch(values: impl Iterator<Item = usize>) {
     std::hint::black_box(values.fold(0, |all, value| all ^ value));
 }
 
-fn find(block: &[u8], wanted: Pair<'_>) -> Place {
+fn prefetch_block(block: &[u8]) {
     prefetch(
         block
             .iter()
             .step_by(LINE_BYTES)
             .map(|byte| usize::from(*byte)),
     );
+}
+
+fn find(block: &[u8], wanted: Pair<'_>) -> Place {
+    prefetch_block(block);
 
     let mut previous = None;
     for (place, pair) in records(block) {
@@ -252,22 +258,13 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Place {
 impl NameSet {
     /// Adds a pair. Returns `None` if the set had it.
     pub(super) fn insert(&mut self, pair: Pair<'_>) -> Option<NameUse> {
-        self.insert_with(pair, |near| near.use_of(|name| name == pair.bytes))
-    }
-
-    /// Like [`Self::insert`], but `inspect` judges the neighbours of the pair.
-    pub(super) fn insert_with<T>(
-        &mut self,
-        pair: Pair<'_>,
-        inspect: impl FnOnce(Neighbours<'_>) -> T,
-    ) -> Option<T> {
         let name_use = self.edit(pair, |leaf, _| {
             let place = find(leaf, pair);
             if !place.record.is_empty() {
                 return None;
             }
 
-            let name_use = inspect(place.neighbours(leaf));
+            let name_use = place.neighbours(leaf).use_of(|name| name == pair.bytes);
             insert_records(leaf, place.record.start, &[pair]);
             Some(name_use)
         })?;
@@ -297,22 +294,13 @@ impl NameSet {
 
     /// Removes a pair. Returns `None` if the set lacked it.
     pub(super) fn remove(&mut self, pair: Pair<'_>) -> Option<NameUse> {
-        self.remove_with(pair, |near| near.use_of(|name| name == pair.bytes))
-    }
-
-    /// Like [`Self::remove`], but `inspect` judges the neighbours of the pair.
-    pub(super) fn remove_with<T>(
-        &mut self,
-        pair: Pair<'_>,
-        inspect: impl FnOnce(Neighbours<'_>) -> T,
-    ) -> Option<T> {
         let name_use = self.edit(pair, |leaf, _| {
             let place = find(leaf, pair);
             if place.record.is_empty() {
                 return None;
             }
 
-            let name_use = inspect(place.neighbours(leaf));
+            let name_use = place.neighbours(leaf).use_of(|name| name == pair.bytes);
             replace(leaf, place.record, &[]);
             shrink(leaf);
             Some(name_use)
@@ -345,8 +333,18 @@ impl NameSet {
 
     /// Pairs from this one on, in order.
     pub(super) fn from(&self, first: Pair<'_>) -> impl Iterator<Item = Pair<'_>> + use<'_> {
-        let (leaf, mut next) = self.leaf_of(first);
+        let (leaf, later) = self.leaves_from(first);
         let offset = find(leaf, first).record.start;
+
+        std::iter::once(&leaf[offset..])
+            .chain(later)
+            .flat_map(records)
+            .map(|(_, pair)| pair)
+    }
+
+    /// Block in which a pair belongs, and all later ones.
+    fn leaves_from(&self, first: Pair<'_>) -> (&[u8], impl Iterator<Item = &[u8]> + use<'_>) {
+        let (leaf, mut next) = self.leaf_of(first);
 
         // Leaves have no links, so each further one is found from the root, by its bound.
         let later = std::iter::from_fn(move || {
@@ -354,11 +352,7 @@ impl NameSet {
             next = next_bound;
             Some(leaf)
         });
-
-        std::iter::once(&leaf[offset..])
-            .chain(later)
-            .flat_map(records)
-            .map(|(_, pair)| pair)
+        (leaf, later)
     }
 
     /// Block in which a pair belongs, and the bound of the next one.
@@ -377,9 +371,15 @@ impl NameSet {
     }
 
     pub(super) fn last(&self) -> Option<Pair<'_>> {
-        let leaf = std::iter::successors(Some(&self.root), |node| Some(&node.children.last()?.1))
-            .last()?;
-        records(&leaf.block).last().map(|(_, pair)| pair)
+        records(self.last_leaf()).last().map(|(_, pair)| pair)
+    }
+
+    fn last_leaf(&self) -> &[u8] {
+        let mut node = &self.root;
+        while let Some((_, last)) = node.children.last() {
+            node = last;
+        }
+        &node.block
     }
 
     pub(super) fn len(&self) -> usize {
@@ -415,12 +415,7 @@ impl Node {
                 .step_by(LINE_BYTES / size_of::<(usize, Arc<Self>)>())
                 .map(|child| child.0),
         );
-        prefetch(
-            self.block
-                .iter()
-                .step_by(LINE_BYTES)
-                .map(|byte| usize::from(*byte)),
-        );
+        prefetch_block(&self.block);
 
         // The first bound is never above the pair.
         let mut low = 0;
@@ -520,6 +515,8 @@ impl Node {
     }
 
     fn split_off(&mut self, index: usize, offset: usize) -> Self {
+        abbreviated::spell_out(&mut self.block, offset);
+
         // A leaf has records, but no children to divide.
         let children = self.children.split_off(index.min(self.children.len()));
         let mut upper = Self {
@@ -559,7 +556,8 @@ impl Node {
 
     /// Checks a node between these bounds. Returns the number and the bytes of its pairs.
     fn check(&self, low: Pair<'_>, high: Option<Pair<'_>>) -> Result<(usize, usize), String> {
-        let (places, pairs): (Vec<_>, Vec<_>) = records(&self.block)
+        let block = abbreviated::spelled_out(&self.block);
+        let (places, pairs): (Vec<_>, Vec<_>) = records(&block)
             .map(|(place, pair)| (place.start, pair))
             .unzip();
 
@@ -578,7 +576,7 @@ impl Node {
         }
 
         if self.children.is_empty() {
-            return Ok((pairs.len(), self.block.len()));
+            return Ok((pairs.len(), block.len()));
         }
 
         if pairs.first() != Some(&low)

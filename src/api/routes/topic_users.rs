@@ -79,7 +79,7 @@ fn page(
     let after = cursor.map(|cursor| cursor.after.as_str());
 
     let users = directory.users_of_topic(topic, after).take(limit + 1);
-    let mut users: Vec<String> = users.map(str::to_owned).collect();
+    let mut users: Vec<String> = users.collect();
     let next_cursor = NameCursor::end_page(&mut users, limit, revision, String::as_str);
 
     let unreported = directory.unreported_for_topic(topic);

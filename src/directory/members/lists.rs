@@ -18,7 +18,7 @@ impl Directory {
         &'a self,
         stored_topic: &str,
         after: Option<&str>,
-    ) -> impl Iterator<Item = &'a str> + use<'a> {
+    ) -> impl Iterator<Item = String> + use<'a> {
         let (app, topic) = scope::split(stored_topic);
         self.rule_members
             .users(app.unwrap_or_default(), topic, after.unwrap_or_default())
@@ -28,7 +28,7 @@ impl Directory {
     pub fn topics_of_member(&self, stored_user: &str) -> Vec<Arc<str>> {
         let (app, user) = scope::split(stored_user);
         let topics = self.rule_members.topics(app.unwrap_or_default(), user);
-        Vec::from_iter(topics.into_iter().map(|topic| scope::stored(app, topic)))
+        Vec::from_iter(topics.into_iter().map(|topic| scope::stored(app, &topic)))
     }
 
     /// Number of distinct pairs of topic and member in an app, or with `None` in the default app.

@@ -1,5 +1,6 @@
 //! Records of member rules and their members in a snapshot.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,8 @@ pub(crate) enum MemberRecord<'a> {
     },
     Present {
         app: &'a str,
-        topic_first: &'a str,
+        #[serde(borrow)]
+        topic_first: Cow<'a, str>,
         epoch: Epoch,
     },
     Absent {
@@ -72,7 +74,7 @@ impl Directory {
             .filter(|(_, pair)| pair.number != ABSENT)
             .map(|(app, pair)| MemberRecord::Present {
                 app,
-                topic_first: pair.name(),
+                topic_first: pair.name.into(),
                 epoch: pair.number,
             });
 
@@ -150,7 +152,8 @@ impl Directory {
     }
 
     fn load_present(&mut self, present: &[(&str, Pair<'_>)]) -> Result<(), &'static str> {
-        let mut last = self.rule_members.last();
+        let loaded = self.rule_members.last();
+        let mut last = loaded.as_ref().map(|(app, pair)| (*app, pair.as_pair()));
         for &(app, pair) in present {
             check_ascending(last.as_ref(), &(app, pair))?;
             last = Some((app, pair));
@@ -161,9 +164,8 @@ impl Directory {
             }
         }
 
-        for of_app in present.chunk_by(|one, next| one.0 == next.0) {
-            let pairs = Vec::from_iter(of_app.iter().map(|(_, pair)| *pair));
-            self.rule_members.append(of_app[0].0, &pairs);
+        for &(app, pair) in present {
+            self.rule_members.add_present(app, pair);
         }
         Ok(())
     }

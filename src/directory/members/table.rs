@@ -12,7 +12,8 @@ use super::MemberEvent;
 use super::absences::{Absence, Absences};
 use super::key::{MemberKey, SEPARATOR, split};
 use crate::ids::Epoch;
-use crate::name_set::{NameSet, NameUse, Neighbours, Pair};
+use crate::name_set::abbreviated::{AbbreviatedSet, OwnedPair};
+use crate::name_set::{NameUse, Neighbours, Pair};
 use crate::scope;
 
 /// Number of an absent member in the index by topic. No session has this epoch.
@@ -23,7 +24,7 @@ pub(super) const ABSENT: Epoch = 0;
 pub(crate) struct MemberTable {
     by_topic: OrdMap<Arc<str>, AppMembers>,
     /// Names with the user first, by session and app, all with the number 0.
-    by_session: OrdMap<Epoch, OrdMap<Arc<str>, NameSet>>,
+    by_session: OrdMap<Epoch, OrdMap<Arc<str>, AbbreviatedSet>>,
     pub(super) absences: Absences,
     /// Number of members in all apps.
     count: u64,
@@ -33,7 +34,7 @@ pub(crate) struct MemberTable {
 #[derive(Debug, Clone, Default)]
 struct AppMembers {
     /// Names with the topic first, each with its sessions or else with [`ABSENT`].
-    pairs: NameSet,
+    pairs: AbbreviatedSet,
     /// Number of distinct names.
     count: u64,
 }
@@ -86,10 +87,10 @@ impl AppMembers {
         let prefix = key.topic_prefix();
         let first_other = |name: &str| {
             let mut later = self.pairs.from(Pair::new(name, 0));
-            later.find(|other| *other != pair)
+            later.find(|other| other.as_pair() != pair)
         };
-        let has_member = || first_other(key.topic_first()).is_some_and(|it| it.bytes == pair.bytes);
-        let has_topic = || first_other(prefix).is_some_and(|it| it.name().starts_with(prefix));
+        let has_member = || first_other(key.topic_first()).is_some_and(|it| it.name == pair.name());
+        let has_topic = || first_other(prefix).is_some_and(|it| it.name.starts_with(prefix));
 
         if uses.member.is_shared(has_member) {
             Overlap::Member
@@ -168,23 +169,17 @@ impl MemberTable {
         events.push(event(app, key, overlap, false));
     }
 
-    /// Adds pairs with the topic first, which ascend from [`Self::last`].
-    pub(super) fn append(&mut self, app: &str, pairs: &[Pair<'_>]) {
+    /// Adds a pair with the topic first, of a member that is not absent.
+    pub(super) fn add_present(&mut self, app: &str, pair: Pair<'_>) {
+        let (topic, user) = split(pair.name());
+        let key = MemberKey::new(topic, user);
+
         let members = value_mut(&mut self.by_topic, app);
-        let last_name = members.pairs.last().map(|last| last.bytes);
-        let new = pairs
-            .chunk_by(|one, next| one.bytes == next.bytes)
-            .filter(|of_member| Some(of_member[0].bytes) != last_name)
-            .count() as u64;
-
-        members.pairs.extend(pairs);
-        members.count += new;
-        self.count += new;
-
-        for pair in pairs {
-            let (topic, user) = split(pair.name());
-            self.add_to_session(app, &MemberKey::new(topic, user), pair.number);
+        if members.insert(&key, pair.number) != Some(Overlap::Member) {
+            members.count += 1;
+            self.count += 1;
         }
+        self.add_to_session(app, &key, pair.number);
     }
 
     /// Adds an absent member that the table lacks.
@@ -229,7 +224,7 @@ impl MemberTable {
         self.by_topic
             .get(app)
             .and_then(|members| members.pairs.from(first).next())
-            .is_some_and(|pair| pair.bytes == first.bytes)
+            .is_some_and(|pair| pair.name == first.name())
     }
 
     /// Members of a topic in order, starting after the user `after`.
@@ -238,7 +233,7 @@ impl MemberTable {
         app: &str,
         topic: &str,
         after: &str,
-    ) -> impl Iterator<Item = &'a str> + use<'a> {
+    ) -> impl Iterator<Item = String> + use<'a> {
         let key = MemberKey::new(topic, after);
         let first = Pair::new(key.topic_first(), Epoch::MAX);
         let pairs = self.by_topic.get(app).map(|of| of.pairs.from(first));
@@ -247,19 +242,24 @@ impl MemberTable {
         pairs
             .into_iter()
             .flatten()
-            .map_while(move |pair| pair.name().strip_prefix(key.topic_prefix()))
-            .filter(move |user| last.replace(*user) != Some(*user))
+            .map_while(move |pair| {
+                pair.name
+                    .strip_prefix(key.topic_prefix())
+                    .map(str::to_owned)
+            })
+            .filter(move |user| last.replace(user.clone()).as_ref() != Some(user))
     }
 
     /// Topics of a member. Takes one search for each session with members in the app.
-    pub(super) fn topics(&self, app: &str, user: &str) -> BTreeSet<&str> {
+    pub(super) fn topics(&self, app: &str, user: &str) -> BTreeSet<String> {
         let prefix = [user, SEPARATOR].concat();
+        let topic_of = |name: &str| name.strip_prefix(&prefix).map(str::to_owned);
         let absent = self.absences.names(app, &prefix);
-        let mut topics = BTreeSet::from_iter(absent.map_while(|name| name.strip_prefix(&prefix)));
+        let mut topics = BTreeSet::from_iter(absent.map_while(topic_of));
 
         for names in self.by_session.values().filter_map(|apps| apps.get(app)) {
             let pairs = names.from(Pair::new(&prefix, 0));
-            topics.extend(pairs.map_while(|pair| pair.name().strip_prefix(&prefix)));
+            topics.extend(pairs.map_while(|pair| topic_of(&pair.name)));
         }
         topics
     }
@@ -269,12 +269,12 @@ impl MemberTable {
         let apps = self.by_session.get(&epoch).into_iter().flatten();
         apps.flat_map(|(app, names)| {
             let pairs = names.from(Pair::FIRST);
-            pairs.map(move |pair| (Arc::clone(app), MemberKey::from_user_first(pair.name())))
+            pairs.map(move |pair| (Arc::clone(app), MemberKey::from_user_first(&pair.name)))
         })
     }
 
     /// Pairs of the index by topic with their apps, in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Pair<'_>)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, OwnedPair)> {
         self.by_topic.iter().flat_map(|(app, members)| {
             let pairs = members.pairs.from(Pair::FIRST);
             pairs.map(move |pair| (&**app, pair))
@@ -282,7 +282,7 @@ impl MemberTable {
     }
 
     /// Last item of [`Self::iter`].
-    pub(super) fn last(&self) -> Option<(&str, Pair<'_>)> {
+    pub(super) fn last(&self) -> Option<(&str, OwnedPair)> {
         let (app, members) = self.by_topic.get_max()?;
         Some((&**app, members.pairs.last()?))
     }
@@ -305,17 +305,17 @@ impl MemberTable {
     /// Number of memberships of a session.
     pub(super) fn count_in(&self, epoch: Epoch) -> usize {
         let apps = self.by_session.get(&epoch);
-        apps.map_or(0, |apps| apps.values().map(NameSet::len).sum())
+        apps.map_or(0, |apps| apps.values().map(AbbreviatedSet::len).sum())
     }
 
-    fn sets(&self) -> impl Iterator<Item = &NameSet> {
+    fn sets(&self) -> impl Iterator<Item = &AbbreviatedSet> {
         let of_sessions = self.by_session.values().flat_map(|apps| apps.values());
         of_sessions.chain(self.by_topic.values().map(|members| &members.pairs))
     }
 
     /// Estimated memory, in bytes.
     pub(crate) fn state_bytes(&self) -> u64 {
-        let packed: usize = self.sets().map(NameSet::state_bytes).sum();
+        let packed: usize = self.sets().map(AbbreviatedSet::state_bytes).sum();
         (packed + self.absences.state_bytes()) as u64
     }
 
@@ -339,7 +339,9 @@ impl MemberTable {
             .iter()
             .map(|(app, key, epoch)| (&**app, Pair::new(key.topic_first(), *epoch)))
             .collect();
-        if !mirrored.into_iter().eq(self.iter()) {
+        let by_topic = Vec::from_iter(self.iter());
+        let by_topic = by_topic.iter().map(|(app, pair)| (*app, pair.as_pair()));
+        if !by_topic.eq(mirrored) {
             return Err(String::from("the members of topics and of sessions differ"));
         }
         Ok(())
@@ -350,9 +352,9 @@ impl MemberTable {
         for (app, members) in &self.by_topic {
             let pairs = Vec::from_iter(members.pairs.from(Pair::FIRST));
             let mut count = 0;
-            for of_member in pairs.chunk_by(|one, next| one.bytes == next.bytes) {
+            for of_member in pairs.chunk_by(|one, next| one.name == next.name) {
                 if of_member.len() > 1 && of_member[0].number == ABSENT {
-                    return Err(format!("{:?} is present and absent", of_member[0].name()));
+                    return Err(format!("{:?} is present and absent", of_member[0].name));
                 }
                 count += 1;
             }

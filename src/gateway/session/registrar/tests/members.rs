@@ -41,12 +41,8 @@ impl Bench {
     }
 
     fn users(&self, topic: &str) -> Vec<String> {
-        self.world.read(|directory| {
-            directory
-                .users_of_topic(topic, None)
-                .map(str::to_owned)
-                .collect()
-        })
+        self.world
+            .read(|directory| directory.users_of_topic(topic, None).collect())
     }
 
     fn is_complete(&self) -> bool {
