@@ -38,10 +38,10 @@ pub struct Missed {
     /// Broadcasts from senders with a revision older than this one came through an even earlier
     /// gateway; see [`ResumeTarget::known_at`](crate::peer::ResumeTarget::known_at).
     pub known_at: Revision,
-    /// Earlier messages that the client has received by now. Some of them may still be on their way
-    /// a second time. This does not matter if the client resumes at another gateway.
-    #[serde(skip)]
-    pub before: Vec<Arc<PushTail>>,
+    /// Digests of the ids of earlier messages, the newest first. Some of them may still be on their
+    /// way a second time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub before: Vec<u64>,
 }
 
 /// State of a client that follows it to its next connection.

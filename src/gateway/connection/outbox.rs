@@ -717,6 +717,9 @@ impl Outbox {
     /// Records the answer to a ping: the client has everything that was sent before.
     pub(super) fn ponged(&mut self) {
         self.received(self.pinged_seq);
+        if let Replay::Possible(Some(buffer)) = &mut self.replay {
+            buffer.age_ids();
+        }
     }
 
     /// Frees sent messages. A drained client may have told its next gateway an earlier position.

@@ -26,4 +26,5 @@ pub(crate) mod idempotency;
 pub(crate) mod late_broadcasts;
 pub(crate) mod replay_buffer;
 pub(crate) mod resume;
+pub(crate) mod sent_ids;
 pub(crate) mod streams;

@@ -18,6 +18,7 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 use switchboard_wire::recovery::Missed;
 
+use super::sent_ids::SentIds;
 use crate::connection::buffer_limits::BufferLimits;
 
 /// Bytes counted per message beside its payload.
@@ -38,6 +39,8 @@ const IDLE_CAPACITY: usize = 8;
 pub(crate) struct ReplayBuffer {
     /// Latest sent messages, the oldest first, without a gap.
     sent: VecDeque<Arc<PushTail>>,
+    /// Pushes that were sent before those.
+    earlier: SentIds,
     /// Messages that arrived after the socket was closed, and the time until which they may wait,
     /// in milliseconds since the gateway started.
     waiting: VecDeque<(Arc<PushTail>, u64)>,
@@ -95,6 +98,11 @@ impl ReplayBuffer {
     /// Removes the last `count` messages, which were not sent after all, and returns those that are
     /// still here.
     pub(crate) fn unsent(&mut self, count: usize) -> Vec<Arc<PushTail>> {
+        // Their senders try again, so none of them may count as sent.
+        if count > self.sent.len() {
+            self.earlier = SentIds::default();
+        }
+
         let unsent: Vec<_> = self
             .sent
             .drain(self.sent.len().saturating_sub(count)..)
@@ -132,10 +140,16 @@ impl ReplayBuffer {
         }
     }
 
+    /// Forgets the ids of messages that were dropped before the last call.
+    pub(crate) fn age_ids(&mut self) {
+        self.earlier.age();
+    }
+
     /// Drops sent messages that are older than `age_ms`, once in that time.
     pub(crate) fn free_aged(&mut self, now_ms: u64, age_ms: u64) {
         if now_ms >= self.aged_ms + age_ms {
             self.received(self.sent_since_aged);
+            self.age_ids();
             self.aged_ms = now_ms;
             self.sent_since_aged = 0;
         }
@@ -223,18 +237,24 @@ impl ReplayBuffer {
     }
 
     /// Returns what the client missed, if it lacks the last `missing` of the sent messages.
-    pub(crate) fn missed(self, missing: u64, now_ms: u64) -> Missed {
+    pub(crate) fn missed(mut self, missing: u64, now_ms: u64) -> Missed {
         let missing = usize::try_from(missing).unwrap_or(usize::MAX);
         let had = self.sent.len().checked_sub(missing);
         let complete = had.is_some() && !self.has_gap;
+
+        // The client has these. If it lacks older ones, it gets no sent message again.
+        for _ in 0..had.unwrap_or(self.sent.len()) {
+            self.forget_oldest();
+        }
 
         let waiting = self
             .waiting
             .into_iter()
             .filter(|(_, until_ms)| now_ms < *until_ms)
             .map(|(tail, _)| tail);
-        let sent = self.sent.into_iter().skip(had.unwrap_or(usize::MAX));
-        let tails = sent
+        let tails = self
+            .sent
+            .into_iter()
             .chain(waiting)
             .filter(|tail| complete || !tail.is_shared())
             .collect();
@@ -242,6 +262,7 @@ impl ReplayBuffer {
         Missed {
             complete,
             tails,
+            before: self.earlier.newest_first(),
             ..Missed::default()
         }
     }
@@ -249,6 +270,7 @@ impl ReplayBuffer {
     fn forget_oldest(&mut self) {
         if let Some(tail) = self.sent.pop_front() {
             self.size.remove(&tail);
+            self.earlier.add(&tail);
         }
     }
 

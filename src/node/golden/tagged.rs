@@ -212,6 +212,16 @@ fn published_messages_and_subscribers_keep_their_form() {
 }
 
 #[test]
+fn the_ids_of_received_pushes_keep_their_form() {
+    let missed = Missed {
+        before: vec![1, u64::MAX],
+        ..Missed::default()
+    };
+    let answer = GatewayAnswer::HandOver(missed, ClientState::default());
+    check_frame("received-ids-15.hex", &QueryAnswer::new(15, 1, answer));
+}
+
+#[test]
 fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
     let filter = Arc::new(BroadcastFilter {
         id_of_list: Some("m-0".into()),

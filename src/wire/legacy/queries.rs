@@ -107,7 +107,7 @@ impl GatewayAnswer {
                     tails: missed.tails,
                     since: missed.since,
                     known_at: missed.known_at,
-                    before: missed.before,
+                    before: Vec::new(),
                 };
                 let state = forms::ClientState {
                     has_missed: state.has_missed,
@@ -194,7 +194,7 @@ fn hand_over(missed: forms::Missed, state: forms::ClientState) -> GatewayAnswer 
         tails: missed.tails,
         since: missed.since,
         known_at: missed.known_at,
-        before: missed.before,
+        before: Vec::new(),
     };
     let state = ClientState {
         has_missed: state.has_missed,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use switchboard_directory::Revision;
 use switchboard_push::key::id_digest;
-use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{Ack, TargetStatus};
 use switchboard_wire::recovery::{ClientState, Missed};
@@ -16,9 +15,7 @@ use crate::connection::close_reason::CloseReason;
 use crate::delivery_results::{AckTicket, Ticket};
 use crate::recovery::idempotency::Inheritance;
 use crate::recovery::replay_buffer::ReplayBuffer;
-
-/// Replayed messages that are remembered per client, until all copies on their way have arrived.
-const REPLAYED_MAX: Limit = Limit::new("replayed_ids", 1024);
+use crate::recovery::sent_ids::{REMEMBERED_MAX, digest_of, is_known_by_id};
 
 /// Position from which a client continues. By default it starts over.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -61,8 +58,9 @@ pub(super) enum Resumption {
         /// The client gets broadcasts that were resolved before this revision through its old
         /// gateway.
         known_at: Revision,
-        /// Replayed messages. Copies of them may still arrive for this connection.
-        replayed: Box<[Arc<PushTail>]>,
+        /// Digests of the messages that were replayed, or that the client had before. Copies of
+        /// them may still arrive for this connection.
+        replayed: Box<[u64]>,
         /// Number and bytes of the replayed messages that are not written yet.
         backlog: BacklogSize,
     },
@@ -101,16 +99,18 @@ impl Resumption {
         }
     }
 
-    /// Whether this message was replayed when the client resumed here.
+    /// Whether the client has this message from its old connection, by the replay or before it.
     pub(super) fn has_replayed(&self, tail: &PushTail) -> bool {
         match self {
             Self::None | Self::InProgress => false,
-            Self::Done { replayed, .. } => replayed.iter().any(|before| before.id() == tail.id()),
+            Self::Done { replayed, .. } => {
+                !replayed.is_empty() && replayed.contains(&digest_of(tail))
+            }
         }
     }
 
-    /// Returns and forgets the replayed messages.
-    pub(super) fn take_replayed(&mut self) -> Box<[Arc<PushTail>]> {
+    /// Returns and forgets the digests of those messages.
+    pub(super) fn take_replayed(&mut self) -> Box<[u64]> {
         match self {
             Self::None | Self::InProgress => Box::default(),
             Self::Done { replayed, .. } => std::mem::take(replayed),
@@ -358,9 +358,9 @@ impl Outbox {
         let mut missed = Missed {
             since: self.since,
             known_at: self.resumption.known_at(),
-            before: self.resumption.take_replayed().into_vec(),
             ..buffer.missed(missing, now_ms)
         };
+        missed.before.extend(self.resumption.take_replayed());
 
         for push in std::mem::take(&mut self.pushes) {
             self.queued.remove(&push);
@@ -394,9 +394,9 @@ impl Outbox {
         let replayed = missed
             .iter()
             .rev()
-            .cloned()
+            .map(|tail| digest_of(tail))
             .chain(before)
-            .take(REPLAYED_MAX.get())
+            .take(REMEMBERED_MAX.get())
             .collect();
 
         let mut backlog = QueueSize::default();
@@ -433,7 +433,10 @@ impl Outbox {
         };
 
         for push in here {
-            if self.is_due(&push.tail) {
+            if is_known_by_id(&push.tail) && self.resumption.has_replayed(&push.tail) {
+                self.queued.remove(&push);
+                settle(push.ticket, TargetStatus::Written);
+            } else if self.is_due(&push.tail) {
                 self.pushes.push_back(push);
             } else {
                 self.queued.remove(&push);
@@ -501,7 +504,7 @@ impl Outbox {
 
     /// Whether the client gets this message at its next resume.
     fn holds(&self, tail: &PushTail) -> bool {
-        let mut newest = self.pushes.iter().rev().take(REPLAYED_MAX.get());
+        let mut newest = self.pushes.iter().rev().take(REMEMBERED_MAX.get());
         let is_queued = newest.any(|push| push.tail.id() == tail.id());
         is_queued
             || self

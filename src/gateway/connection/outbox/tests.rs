@@ -779,3 +779,55 @@ fn a_drained_client_may_acknowledge_what_it_then_asks_for_again() {
     });
     assert_eq!(ids(&outbox.hand_over(0, 0)), Some(vec![String::from("a")]));
 }
+
+/// Resumes a client while copies of `early` wait, and then adds `late`. Returns the number of sent
+/// messages.
+fn sent_after_resume(missed: Missed, early: &[&str], late: &[&str]) -> usize {
+    let mut outbox = granted_in(5);
+    outbox.await_resumption();
+    for id in early {
+        outbox.add(5, &named(id), None, REPLAY);
+    }
+    outbox.resume(ResumePosition::default(), missed);
+    for id in late {
+        outbox.add(5, &named(id), None, REPLAY);
+    }
+    outbox.take(1 << 20, REPLAY).sent.messages
+}
+
+#[test]
+fn a_received_push_is_remembered_until_the_second_pong() {
+    for (pongs, copies) in [(0, 0), (1, 0), (2, 1)] {
+        let mut old = granted_in(5);
+        old.add(5, &named("a"), None, LIMITS);
+        old.ping(Pings {
+            frame: true,
+            control: false,
+        });
+        old.take(1 << 20, REPLAY);
+        for _ in 0..pongs {
+            old.ponged();
+        }
+
+        let missed = old.hand_over(1, 0);
+        let early = sent_after_resume(missed.clone(), &["a", "b"], &[]);
+        let late = sent_after_resume(missed, &[], &["a", "b"]);
+        assert_eq!([early, late], [1 + copies; 2], "{pongs} pongs");
+    }
+}
+
+#[test]
+fn a_push_that_was_not_written_does_not_count_as_received() {
+    let mut old = granted_in(5);
+    for id in ["a", "b"] {
+        old.add(5, &named(id), None, LIMITS);
+    }
+    let one = BufferLimits {
+        messages: 1,
+        ..REPLAY
+    };
+    let burst = old.take(1 << 20, one);
+    old.unsent(burst.sent);
+
+    assert_eq!(sent_after_resume(old.hand_over(0, 0), &[], &["a"]), 2);
+}

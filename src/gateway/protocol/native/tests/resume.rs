@@ -206,6 +206,20 @@ impl ConnectedClient {
 }
 
 #[tokio::test]
+async fn a_push_that_is_repeated_at_the_next_connection_arrives_once() {
+    let bench = Bench::with_itself(|_| {}).await;
+    let (mut old, _) = bench.come("").await;
+    bench.say(&old, "a").await;
+    assert_eq!(old.heard().await, (1, "a".into()));
+
+    let (mut new, _) = bench.come(&format!("resume={}&seq=1", old.token)).await;
+    bench.say(&new, "a").await;
+    bench.say(&new, "b").await;
+
+    assert_eq!(new.heard().await, (2, "b".into()));
+}
+
+#[tokio::test]
 async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     let bench = Bench::with_itself(|_| {}).await;
     let (mut known, welcome) = bench.come("topics=room").await;
