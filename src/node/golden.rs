@@ -31,6 +31,7 @@ use switchboard_wire::watch::{ANSWER_FRAME, EndedConnection, WatchAnswer, WatchR
 use crate::log::replicated::{decode_entry, encode_entry};
 
 mod later;
+mod members;
 mod tagged;
 
 use switchboard_test_support::golden as fixture;

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
-    ApiKey, App, AppChange, AppCommand, AppEvent, AppMemberRules, AppSettings, AppWebhook,
-    Attachment, AttachmentCommand, AttachmentId, AuditRecord, Batch, Command, ConnectionId,
-    DeadLetter, Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash,
-    MemberCommand, MemberRule, MemberRuleChange, MessageRule, MessageRules, Op, OpenSession, Per,
-    Policy, Reason, ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role,
-    RuleChange, RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner, WebhookReport,
+    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, Attachment,
+    AttachmentCommand, AttachmentId, AuditRecord, Batch, Command, ConnectionId, DeadLetter,
+    Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash,
+    MemberCommand, MemberRule, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
+    ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange,
+    RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
-use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
 use switchboard_wire::later::{
     APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest,
@@ -25,7 +24,6 @@ use switchboard_wire::peer::{
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::server_ends::{OmittedEnds, ServerEnd, ServerEnds};
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
-use switchboard_wire::watch::MemberRuleChanges;
 use switchboard_wire::watch::{RULES_FRAME, RuleChanges};
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
@@ -975,30 +973,4 @@ fn answers_of_clients_keep_their_form() {
         delivery.without_replies(),
         Delivery::Each(vec![TargetStatus::Written, TargetStatus::Acked])
     );
-}
-
-#[test]
-fn member_rules_in_a_watch_keep_their_form() {
-    let rule = MemberRule {
-        name: "rooms".into(),
-        topics: vec!["room:*".into()],
-        grace_ms: 1000,
-        since: 7,
-    };
-    let rules = AppMemberRules {
-        app: "".into(),
-        version: 8,
-        rules: vec![Arc::new(rule)],
-    };
-    let changes = MemberRuleChanges {
-        anew: true,
-        more: false,
-        changes: vec![
-            MemberRuleChange::Put(Arc::new(rules)),
-            MemberRuleChange::Removed("shop".into()),
-            MemberRuleChange::Version(9),
-            MemberRuleChange::Limit(10),
-        ],
-    };
-    super::check_frame("member-rules-15.hex", &WatchMessage::MemberRules(changes));
 }
