@@ -312,8 +312,7 @@ fn kafka(args: &KafkaArgs) -> Result<Broker, CommandError> {
         Some(file) => {
             let unusable =
                 |why: String| refused(format!("--kafka-config {}: {why}", file.display()));
-            let text = switchboard_runtime::net::read_text(file)
-                .map_err(|error| unusable(error.to_string()))?;
+            let text = net::read_text(file).map_err(|error| unusable(error.to_string()))?;
             switchboard_bridge::kafka::properties(&text).map_err(unusable)?
         }
     };
