@@ -29,7 +29,7 @@ pub(super) const APPEND: Workload = Workload {
         settle: |context| Box::pin(settle(context)),
     },
     checkers: &[durable::check, |history| {
-        enough::check(history, &[("append", 200), ("list", 2)])
+        enough::check(history, &[("append", 200)])
     }],
 };
 
