@@ -133,7 +133,14 @@ async fn from_leader(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, Faul
 
 async fn all(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     take_snapshots(cluster).await?;
+
+    // A loading node passes on no entries of a later term, and none that the candidate wrote
+    // itself. So the leader dies last, and a follower is released.
+    let leader = choice::leader(cluster).await?;
+    let released = choice::follower(cluster, &leader, rng)?;
     let mut loading = cluster.members();
+    loading.sort_by_key(|name| *name == leader);
+
     for name in &loading {
         kill_node(cluster, name).await?;
     }
@@ -141,7 +148,7 @@ async fn all(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> 
         start_held(cluster, name).await?;
     }
 
-    let released = loading.remove(rng.usize(..loading.len()));
+    loading.retain(|name| *name != released);
     cluster.shim(&released)?.obey(FAMILY, "")?;
     check(cluster, &loading).await;
     Ok(json!({ "loading": loading, "released": released }))
