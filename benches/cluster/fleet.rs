@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_test_kit::thread_cpu_seconds;
+use switchboard_test_kit::exact_cpu_seconds;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::plot::{self, Bar};
@@ -38,7 +38,7 @@ impl Usage {
         let cpu = |processes: &[Process]| {
             processes
                 .iter()
-                .map(|process| thread_cpu_seconds(process.pid()))
+                .map(|process| exact_cpu_seconds(process.pid()))
                 .sum()
         };
         Self {

@@ -1,7 +1,7 @@
 //! Cost of ten times the connections of one user, and of ten times the channels of one connection.
 
+use switchboard_test_kit::exact_cpu_seconds;
 use switchboard_test_kit::http::Method;
-use switchboard_test_kit::thread_cpu_seconds;
 use switchboard_test_kit::{PusherApp, PusherSocket};
 
 use crate::crowd::{Crowd, PATIENCE, Pace};
@@ -67,7 +67,7 @@ fn cpu(cluster: &Cluster, gateway: &Process) -> f64 {
         .nodes
         .iter()
         .chain([gateway])
-        .map(|process| thread_cpu_seconds(process.pid()))
+        .map(|process| exact_cpu_seconds(process.pid()))
         .sum()
 }
 

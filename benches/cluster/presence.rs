@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use switchboard_test_kit::http::Method;
-use switchboard_test_kit::{PusherApp, thread_cpu_seconds};
+use switchboard_test_kit::{PusherApp, exact_cpu_seconds};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep};
 
@@ -58,7 +58,7 @@ async fn gather(gateways: &[Process], topics: usize, query: &str, presence: bool
 /// Percent of a core that a gateway takes, with or without unrelated subscriptions there.
 async fn load(gateway: &Process, has_others: bool) -> f64 {
     let mut other = arrive(&gateway.clients, 0, "user=other").await.0;
-    let (began, before, mut n) = (Instant::now(), thread_cpu_seconds(gateway.pid()), 0);
+    let (began, before, mut n) = (Instant::now(), exact_cpu_seconds(gateway.pid()), 0);
     while began.elapsed() < PHASE {
         if has_others {
             n += 1;
@@ -71,7 +71,7 @@ async fn load(gateway: &Process, has_others: bool) -> f64 {
         }
         sleep(PACE).await;
     }
-    100.0 * (thread_cpu_seconds(gateway.pid()) - before) / began.elapsed().as_secs_f64()
+    100.0 * (exact_cpu_seconds(gateway.pid()) - before) / began.elapsed().as_secs_f64()
 }
 
 pub(crate) async fn run(table: &mut Table) {

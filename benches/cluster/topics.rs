@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard::directory::Op;
 use switchboard::directory::limits::OP_TOPICS_MAX;
-use switchboard_test_kit::{poll, thread_cpu_seconds};
+use switchboard_test_kit::{exact_cpu_seconds, poll};
 use tokio::time::{Instant, sleep};
 
 use super::crowd::{Crowd, PATIENCE, Pace, arrive};
@@ -161,7 +161,7 @@ pub(crate) async fn run(table: &mut Table) {
                 .nodes
                 .iter()
                 .chain(&gateways)
-                .map(|of| thread_cpu_seconds(of.pid()))
+                .map(|of| exact_cpu_seconds(of.pid()))
                 .sum::<f64>()
         };
         let before = cpu();

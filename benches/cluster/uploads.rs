@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_test_kit::thread_cpu_seconds;
+use switchboard_test_kit::exact_cpu_seconds;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
@@ -67,7 +67,7 @@ pub(crate) async fn run(table: &mut Table) {
 
 async fn cpu_us(pid: u32, sockets: &mut [TcpStream]) -> f64 {
     let frame = masked(format!("{:<FRAME_BYTES$}", r#"{"type":"pong"}"#).as_bytes());
-    let (began, before, mut frames) = (Instant::now(), thread_cpu_seconds(pid), 0.0);
+    let (began, before, mut frames) = (Instant::now(), exact_cpu_seconds(pid), 0.0);
     while began.elapsed() < ROUND {
         for socket in &mut *sockets {
             socket.write_all(&frame).await.expect("the server reads");
@@ -75,5 +75,5 @@ async fn cpu_us(pid: u32, sockets: &mut [TcpStream]) -> f64 {
         }
         sleep(PAUSE).await;
     }
-    (thread_cpu_seconds(pid) - before) * 1e6 / frames
+    (exact_cpu_seconds(pid) - before) * 1e6 / frames
 }

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use switchboard::directory::Op;
 use switchboard::directory::scope::Membership;
-use switchboard_test_kit::thread_cpu_seconds;
+use switchboard_test_kit::exact_cpu_seconds;
 
 use super::Scale;
 use crate::processes::Cluster;
@@ -89,7 +89,7 @@ impl Sessions {
             .collect();
         let cpu = || -> f64 {
             let nodes = cluster.nodes.iter();
-            nodes.map(|node| thread_cpu_seconds(node.pid())).sum()
+            nodes.map(|node| exact_cpu_seconds(node.pid())).sum()
         };
 
         let before = cpu();

@@ -40,6 +40,6 @@ pub use socket::{Socket, SocketEvent};
 pub use stand_in::{Fault, StandIn};
 pub use tls::TlsClient;
 pub use usage::{
-    cpu_seconds, kernel_seconds, own_thread_sleeps, peak_resident_bytes, resident_bytes,
-    thread_cpu_seconds, thread_sleeps,
+    cpu_seconds, exact_cpu_seconds, kernel_seconds, own_thread_sleeps, peak_resident_bytes,
+    resident_bytes, thread_sleeps,
 };

@@ -1,4 +1,4 @@
-//! Resource usage of a process, from `/proc`.
+//! Resource usage of a process.
 
 use std::path::Path;
 
@@ -34,18 +34,23 @@ fn times(pid: u32) -> Vec<f64> {
         .collect()
 }
 
-/// Like [`cpu_seconds`], exact to a nanosecond instead of 10 ms, but without ended threads.
-pub fn thread_cpu_seconds(pid: u32) -> f64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let times =
-        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-    times
-        .filter_map(|times| times.split(' ').next()?.parse::<f64>().ok())
-        .sum::<f64>()
-        / 1e9
+/// Like [`cpu_seconds`], exact to a nanosecond instead of 10 ms. The process must exist.
+#[expect(unsafe_code, reason = "rustix has no clocks of other processes")]
+pub fn exact_cpu_seconds(pid: u32) -> f64 {
+    let mut clock = 0;
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+
+    // SAFETY: each call writes only to the variable that it gets.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    assert!(is_read, "the process {pid} does not exist");
+
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 /// Times that the threads of a process have gone to sleep, without ended threads.
@@ -105,5 +110,16 @@ mod tests {
             ["S", "1", "7"]
         );
         assert_eq!(fields("").count(), 0);
+    }
+
+    #[test]
+    fn the_exact_time_includes_ended_threads() {
+        let pid = std::process::id();
+        let goal = exact_cpu_seconds(pid) + 0.05;
+
+        let worker = std::thread::spawn(move || while exact_cpu_seconds(pid) < goal {});
+        worker.join().unwrap();
+
+        assert!(exact_cpu_seconds(pid) >= goal);
     }
 }
