@@ -58,7 +58,9 @@ async fn gather(gateways: &[Process], topics: usize, query: &str, presence: bool
 /// Percent of a core that a gateway takes, with or without unrelated subscriptions there.
 async fn load(gateway: &Process, has_others: bool) -> f64 {
     let mut other = arrive(&gateway.clients, 0, "user=other").await.0;
-    let (began, before, mut n) = (Instant::now(), exact_cpu_seconds(gateway.pid()), 0);
+    let began = Instant::now();
+    let before = exact_cpu_seconds(gateway.pid());
+    let mut n = 0;
     while began.elapsed() < PHASE {
         if has_others {
             n += 1;

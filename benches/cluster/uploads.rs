@@ -67,7 +67,9 @@ pub(crate) async fn run(table: &mut Table) {
 
 async fn cpu_us(pid: u32, sockets: &mut [TcpStream]) -> f64 {
     let frame = masked(format!("{:<FRAME_BYTES$}", r#"{"type":"pong"}"#).as_bytes());
-    let (began, before, mut frames) = (Instant::now(), exact_cpu_seconds(pid), 0.0);
+    let began = Instant::now();
+    let before = exact_cpu_seconds(pid);
+    let mut frames = 0.0;
     while began.elapsed() < ROUND {
         for socket in &mut *sockets {
             socket.write_all(&frame).await.expect("the server reads");
