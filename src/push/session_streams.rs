@@ -256,7 +256,8 @@ impl<V: View, L: Local> Router<V, L> {
                 }
                 let next = self.view.reach(at.revision + 1, loss.deadline.left());
                 if next.await.is_err() {
-                    return;
+                    // A stopped view fails at once, and would do so in every further round.
+                    return loss.deadline.passed().await;
                 }
             }
         };

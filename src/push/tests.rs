@@ -4,6 +4,7 @@
 mod batches;
 mod broadcasts;
 mod lists;
+mod lost_streams;
 mod moves;
 mod no_store;
 mod reachability;
@@ -45,6 +46,9 @@ struct LaggingView {
     /// User with more connections than an answer takes.
     crowded: Mutex<Option<&'static str>>,
     linearized: Mutex<u32>,
+    /// Whether waits for a revision fail at once, as in a node whose log has stopped.
+    is_stopped: Mutex<bool>,
+    refused_waits: Mutex<u32>,
     age: Mutex<Duration>,
     departed: FormerConnections,
     reachability: Reachability,
@@ -252,6 +256,10 @@ impl View for LaggingView {
     }
 
     fn reach(&self, _: Revision, _: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
+        if *self.is_stopped.lock().unwrap() {
+            *self.refused_waits.lock().unwrap() += 1;
+            return Box::pin(ready(Err(FreshnessError::Timeout)));
+        }
         Box::pin(ready(Ok(())))
     }
 }
