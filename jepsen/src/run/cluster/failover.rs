@@ -25,6 +25,12 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 /// Time for a process to reach the new master after it has left the former one.
 const ARRIVAL: Duration = Duration::from_secs(1);
 
+/// Time for a process whose connection has ended to open the next one.
+const RECONNECT: Duration = Duration::from_millis(100);
+
+/// Time in which both masters take messages.
+const SPLIT: Duration = Duration::from_secs(1);
+
 impl Cluster {
     /// Replaces the master by a new replica, and ends half of the connections to the former master.
     /// Returns the numbers of the connections that have ended and stayed.
@@ -61,7 +67,21 @@ impl Cluster {
             self.ask_redis_at(FORMER_PORT, &format!("CLIENT KILL ID {id}"))
                 .await?;
         }
+
+        tokio::time::sleep(RECONNECT).await;
+        self.hold_the_split().await?;
         Ok((moved.len(), stayed.len()))
+    }
+
+    /// Closes the address to new connections for a while. Otherwise a process that has stayed finds
+    /// the new master, and fences the former one before that has taken a message.
+    async fn hold_the_split(&self) -> Result<(), HarnessError> {
+        self.ask_redis(&format!("CONFIG SET port {REPLICA_PORT}"))
+            .await?;
+        tokio::time::sleep(SPLIT).await;
+        self.ask_redis_at(REPLICA_PORT, &format!("CONFIG SET port {REDIS_PORT}"))
+            .await?;
+        Ok(())
     }
 
     /// Waits until the replica has the data of its master, also in its own files.
