@@ -2,7 +2,8 @@
 //!
 //! Only the leader changes the members, one change at a time. A change of the voters takes two
 //! entries: after the first one, decisions need majorities of both the old and the new voters (the
-//! joint membership); after the second, of the new ones alone.
+//! joint membership); after the second, of the new ones alone. openraft omits the first entry where
+//! every old majority overlaps every new one, as when one voter is added.
 //!
 //! - *No unknown node gets in.* Before the leader adds a member, it asks the node for its id, its
 //!   cluster, and whether its directory is empty. The membership records the nonce of that

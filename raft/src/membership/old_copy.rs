@@ -7,7 +7,8 @@
 //! Both ends of a connection tell their [`MembershipVersion`]. A node that is behind is usually
 //! just late. It is an old copy if one of these holds, none of which a sound node can show:
 //!
-//! - *No majority exists without it*, and its log lacks the later membership.
+//! - *It is the only voter*, and its log lacks the later membership. One of two voters may lack it:
+//!   the other one and a new third voter commit that promotion by themselves.
 //! - *It has applied beyond the index* of the later membership, without meeting that membership.
 //! - *It is still behind after a linearizable read*, so a second majority confirms its leader.
 //!
@@ -32,7 +33,6 @@ use super::bootstrap::Bootstrap;
 use super::changes::Members;
 use crate::data_dir::old_copy_mark;
 use crate::elections::Trust;
-use crate::entry::StoredMembership;
 use crate::leadership::{leader_of, leads};
 use crate::membership_version::MembershipVersion;
 use crate::net::discovery::ANY_NODE;
@@ -161,7 +161,7 @@ impl OldCopyDetector {
         };
 
         let own = local.membership_version();
-        is_in_every_majority(&logged, local.id)
+        logged.voter_ids().eq([local.id])
             && logged.log_id().index() == Some(own.applied_at)
             && own.is_behind(other)
     }
@@ -263,12 +263,5 @@ impl OldCopyDetector {
         if let Some(other) = link.ok().and_then(|link| link.membership) {
             self.judge(&other, local.limits.answer_within).await;
         }
-    }
-}
-
-fn is_in_every_majority(membership: &StoredMembership, id: NodeId) -> bool {
-    match membership.get_joint_config().as_slice() {
-        [voters] => voters.len() <= 2 && voters.contains(&id),
-        _ => false,
     }
 }

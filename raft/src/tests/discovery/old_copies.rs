@@ -349,3 +349,51 @@ async fn a_voter_that_missed_the_growth_votes_for_the_later_members() {
     world.raft(1).read_index().await.unwrap();
     assert!(!world.raft(1).awaits_clearance());
 }
+
+/// Voters on machines 1 and 2, of which the first leads, and a learner on machine 3.
+async fn two_voters_and_a_learner() -> World {
+    let mut world = World::founded(1).await;
+    world.stop(1).await;
+    world.autopilot = false;
+    world.is_calm = false;
+    world.list = (1..=3).collect();
+    world.start_all().await;
+    world.settle(1).await;
+
+    world.raft(1).promote(world.id(2)).await.unwrap();
+    world.settle(2).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_two_voters_that_missed_a_promotion_catches_up() {
+    let mut world = two_voters_and_a_learner().await;
+
+    world.stop(2).await;
+    world.raft(1).promote(world.id(3)).await.unwrap();
+    world.start(2).await;
+    world.pass(SECOND * 3).await;
+
+    assert_eq!(world.raft(2).standing(), Standing::Member);
+    world.settle(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_both_of_two_voters_end_when_they_meet_the_cluster() {
+    let mut world = two_voters_and_a_learner().await;
+    let copies = copy(&mut world, &[1, 2], 2).await;
+    world.list.extend([4, 5]);
+    world.start_all().await;
+    world.settle(2).await;
+    for place in 3..=5 {
+        let leader = world.leader().unwrap();
+        leader.promote(world.id(place)).await.unwrap();
+    }
+    world.settle(5).await;
+
+    two_leaders(&mut world, &copies, 2, None).await;
+
+    for place in [1, 2] {
+        assert!(matches!(world.raft(place).standing(), Standing::OldCopy(_)));
+    }
+}
