@@ -34,7 +34,7 @@ select_area() {
     raft) rust_area "--package switchboard-raft --features simulation --tests" "all()" ;;
     nodes) rust_area "$with_promises" "$(packages node peer runtime deadline) | binary(promises)" ;;
     gateway) rust_area "$with_promises" "$(packages gateway) | binary(promises)" ;;
-    api) rust_area "$with_promises" "$(packages api push wire client) | binary(promises)" ;;
+    api) rust_area "$with_promises --test wire" "$(packages api push wire client) | binary(promises)" ;;
     store) rust_area "$with_promises" "$(packages store redis) | binary(promises)" ;;
     bridge) rust_area "$with_cluster" "$(packages bridge) | test(/^bridges::/)" ;;
     program) rust_area "$with_cluster" "$(packages program) | test(/^(command_line|installation|settings)::/)" ;;

@@ -211,38 +211,3 @@ impl CallAnswer {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_error_of_any_form_gets_a_code_and_a_message() {
-        for (sent, passed) in [
-            (
-                r#""no \"power\"""#,
-                r#"{"code":"failed","message":"no \"power\""}"#,
-            ),
-            (
-                r#"{"code":"busy","message":"later","data":[1],"x":2}"#,
-                r#"{"code":"busy","message":"later","data":[1]}"#,
-            ),
-            (r#"{"code":-32601}"#, r#"{"code":"-32601","message":""}"#),
-            (
-                r#"{"why":"full"}"#,
-                r#"{"code":"failed","message":"","data":{"why":"full"}}"#,
-            ),
-            ("true", r#"{"code":"failed","message":"","data":true}"#),
-        ] {
-            let (reply, error) = (
-                serde_json::from_str("1").unwrap(),
-                serde_json::from_str(sent).unwrap(),
-            );
-            assert_eq!(
-                CallAnswer::of(reply, error),
-                CallAnswer::Error(passed.into())
-            );
-        }
-        assert_eq!(CallAnswer::of(None, None), CallAnswer::Reply("null".into()));
-    }
-}

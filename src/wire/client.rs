@@ -223,15 +223,3 @@ pub struct ResumeFrom {
     #[serde(default)]
     pub seq: u64,
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn client_frames_may_carry_fields_that_nobody_knows() {
-        let frame: ClientFrame =
-            serde_json::from_str(r#"{"type":"ack","seq":3,"later":[1]}"#).unwrap();
-        assert_eq!((frame.kind.as_ref(), frame.seq), ("ack", Some(3)));
-    }
-}

@@ -169,8 +169,3 @@ impl Frame for EarlierWatchMessage {
         Ok((Self(message), rest))
     }
 }
-
-#[cfg(test)]
-mod random_values;
-#[cfg(test)]
-mod tests;

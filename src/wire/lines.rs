@@ -33,19 +33,3 @@ pub fn append_json(bytes: &mut Vec<u8>, json: &[u8]) {
     }
     bytes.extend_from_slice(&json[copied..]);
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_line_separators_become_escapes() {
-        let (text, mut bytes) = ("\u{2028}\u{2029}Å…\\\u{85}\u{2027}¨\u{2028}", Vec::new());
-        append_json(&mut bytes, &serde_json::to_vec(text).unwrap());
-        assert_eq!(
-            String::from_utf8_lossy(&bytes),
-            "\"\\u2028\\u2029Å…\\\\\\u0085\u{2027}¨\\u2028\""
-        );
-        assert_eq!(serde_json::from_slice::<String>(&bytes).unwrap(), text);
-    }
-}

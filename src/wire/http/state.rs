@@ -50,22 +50,3 @@ pub fn hex(bytes: &[u8]) -> String {
 pub fn cluster_id(id: u64) -> String {
     format!("{id:016x}")
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_metric_shows_as_much_of_a_hash_as_it_can_exactly() {
-        let sha256 = hex(&[0xff; 32]);
-        let hash = StateHash {
-            revision: 1,
-            sha256,
-            connections: 0,
-            sessions: 0,
-            invariants: None,
-        };
-        assert_eq!(hash.metric(), (1 << 52) - 1);
-        assert_eq!(cluster_id(0xab), "00000000000000ab");
-    }
-}

@@ -15,8 +15,6 @@ mod ids;
 mod links;
 mod queries;
 pub(crate) mod requests;
-#[cfg(test)]
-mod tests;
 
 pub use custom_bodies::EmptyPush;
 pub(crate) use ids::TailText;

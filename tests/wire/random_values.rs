@@ -13,7 +13,7 @@ use serde::de::{
 type Variant = (&'static str, &'static str);
 
 /// Source of random values.
-pub(super) struct RandomValues {
+pub(crate) struct RandomValues {
     rng: fastrand::Rng,
     /// Variants of all enums that were met.
     known: BTreeSet<Variant>,
@@ -24,7 +24,7 @@ pub(super) struct RandomValues {
 }
 
 impl RandomValues {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             rng: fastrand::Rng::with_seed(seed),
             known: BTreeSet::new(),
@@ -34,7 +34,7 @@ impl RandomValues {
     }
 
     /// Makes a value. Types that check their contents take several attempts.
-    pub(super) fn value<T: DeserializeOwned>(&mut self) -> T {
+    pub(crate) fn value<T: DeserializeOwned>(&mut self) -> T {
         for _ in 0..1000 {
             self.chosen.clear();
             if let Ok(value) = T::deserialize(&mut *self) {
@@ -46,8 +46,13 @@ impl RandomValues {
     }
 
     /// Variants that no value had so far.
-    pub(super) fn missing_variants(&self) -> Vec<&Variant> {
+    pub(crate) fn missing_variants(&self) -> Vec<&Variant> {
         self.known.difference(&self.returned).collect()
+    }
+
+    /// Whether each variant was in a value. Every returned variant is a known one.
+    pub(crate) fn had_all_variants(&self) -> bool {
+        self.returned.len() == self.known.len()
     }
 
     /// Number of at most `bits` bits: next to a power of two, or any below one.

@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use smallvec::smallvec;
 use switchboard_directory::ConnectionId;
 use switchboard_runtime::net::framed::{Frame, decode, encode};
-
-use super::*;
-use crate::client::PushTail;
-use crate::delivery::*;
-use crate::peer::{FRAME_BYTES_MAX, GatewayAnswer, ReplyError, TargetStatus};
-use crate::recovery::{ClientState, Missed, ResumeOffer};
-use crate::stored::{Link, Position};
-use crate::tagged;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::delivery::*;
+use switchboard_wire::legacy::{LinkAnswer, LinkRequest, QueryAnswer};
+use switchboard_wire::peer::{FRAME_BYTES_MAX, GatewayAnswer, ReplyError, TargetStatus};
+use switchboard_wire::recovery::{ClientState, Missed, ResumeOffer};
+use switchboard_wire::stored::{Link, Position};
+use switchboard_wire::tagged;
 
 const ID: ConnectionId = ConnectionId {
     epoch: 7,
@@ -26,6 +25,11 @@ const LINK: Link = Link {
 
 fn across<T: Frame>(frame: &T) -> T {
     decode(&encode(frame)[4..]).unwrap()
+}
+
+/// Frame in the tagged form with any fields, as another release may write it.
+fn tagged_frame(fields: &Value) -> Vec<u8> {
+    [vec![0], rmp_serde::to_vec_named(fields).unwrap()].concat()
 }
 
 fn batch(message: Message, to: Recipients) -> DeliveryBatch {
@@ -244,11 +248,7 @@ fn fields_of_a_later_release_are_skipped_and_missing_ones_have_defaults() {
     let message = json!({ "id": "m-1", "reply_to": later });
     let delivery =
         json!({ "message": message, "to": { "Connections": [ID] }, "resolved": 5, "priority": 1 });
-    let frame = tagged::append(
-        &json!({ "id": 1, "deliveries": [delivery], "more": later }),
-        Vec::new(),
-    )
-    .unwrap();
+    let frame = tagged_frame(&json!({ "id": 1, "deliveries": [delivery], "more": later }));
     let expected = batch(
         Message {
             id: "m-1".into(),
@@ -259,7 +259,7 @@ fn fields_of_a_later_release_are_skipped_and_missing_ones_have_defaults() {
     assert_eq!(decode(&frame), Ok(LinkRequest::Tagged(expected)));
 
     let results = json!([{ "failure": "Later" }, { "receipts": [{ "id": ID, "status": "acked", "more": later }] }]);
-    let frame = tagged::append(&json!({ "id": 1, "results": results }), Vec::new()).unwrap();
+    let frame = tagged_frame(&json!({ "id": 1, "results": results }));
     let acked = [Receipt::new(ID, TargetStatus::Acked)]
         .into_iter()
         .collect();

@@ -2,13 +2,15 @@
 
 use std::fmt::Debug;
 
-use switchboard_runtime::net::framed::{decode, encode};
+use switchboard_runtime::net::framed::{Frame, decode, encode};
+use switchboard_wire::frames::*;
+use switchboard_wire::later::{AnyRequest, NumberedRequest};
+use switchboard_wire::peer::{Delivered, GatewayAnswer, GatewayAsk, Hello, HelloAnswer, Stamp};
+use switchboard_wire::request::RequestFrame;
+use switchboard_wire::store_link::{StoreRequest, StoreResponse};
+use switchboard_wire::watch::WatchRequest;
 
-use super::random_values::RandomValues;
-use super::*;
-use crate::later::{AnyRequest, NumberedRequest};
-use crate::peer::{GatewayAnswer, GatewayAsk};
-use crate::request::RequestFrame;
+use crate::random_values::RandomValues;
 
 const CASES: usize = 3000;
 
@@ -16,7 +18,7 @@ fn round_trips<T: Frame + Debug + PartialEq>(make: impl Fn(&mut RandomValues) ->
     let seed = std::env::var("SWITCHBOARD_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut values = RandomValues::new(seed);
     let mut cases = 0;
-    while cases < CASES || !values.missing_variants().is_empty() {
+    while cases < CASES || !values.had_all_variants() {
         cases += 1;
         assert!(
             cases < 50 * CASES,
