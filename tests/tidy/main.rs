@@ -177,6 +177,8 @@ fn calls_stay_in_their_homes() {
         .iter()
         .filter(|source| !source.path.starts_with("tests/tidy/"))
     {
+        // Where the clock is paused, sleeping takes no time and is exact.
+        let pauses_clock = source.text.contains("start_paused = true");
         for Word {
             words,
             code,
@@ -187,22 +189,21 @@ fn calls_stay_in_their_homes() {
             if homes.iter().any(|home| source.path.starts_with(home)) {
                 continue;
             }
-            if !words
+            let present: Vec<_> = words
                 .iter()
-                .any(|word| source.code.contains(word.trim_start_matches("std::time::")))
-            {
+                .copied()
+                .filter(|word| source.code.contains(word.trim_start_matches("std::time::")))
+                .collect();
+            if present.is_empty() {
                 continue;
             }
             for (line, text) in source.lines() {
                 let looked_at = match code {
                     Where::All => true,
-                    // Where the clock is paused, sleeping takes no time and is exact.
-                    Where::Tests => {
-                        source.is_test(line) && !source.text.contains("start_paused = true")
-                    }
+                    Where::Tests => source.is_test(line) && !pauses_clock,
                     Where::Shipped => !source.is_test(line),
                 };
-                for word in words.iter().filter(|word| looked_at && has(text, word)) {
+                for word in present.iter().filter(|word| looked_at && has(text, word)) {
                     match EXCEPTIONS
                         .iter()
                         .position(|(path, excepted, _)| *path == source.path && excepted == word)

@@ -156,21 +156,21 @@ fn end_of_item(code: &str, at: usize) -> usize {
 fn code_of(text: &str) -> String {
     let mut code = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some(first) = rest.chars().next() {
+    let may_end_code = |byte: &u8| matches!(byte, b'/' | b'"' | b'\'' | b'r');
+    while let Some(at) = rest.as_bytes().iter().position(may_end_code) {
+        code.push_str(&rest[..at]);
+        rest = &rest[at..];
+
         let skipped = not_code(rest, code.chars().next_back());
-        let taken = if skipped == 0 {
-            first.len_utf8()
+        let (part, after) = rest.split_at(skipped.max(1));
+        if skipped == 0 {
+            code.push_str(part);
         } else {
-            skipped
-        };
-        let (part, after) = rest.split_at(taken);
-        code.extend(
-            part.chars()
-                .map(|c| if skipped > 0 && c != '\n' { ' ' } else { c }),
-        );
+            code.extend(part.chars().map(|c| if c == '\n' { c } else { ' ' }));
+        }
         rest = after;
     }
-    code
+    code + rest
 }
 
 /// Length of the comment, string or character that `text` begins with; 0 if it begins with code.
