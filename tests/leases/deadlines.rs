@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use switchboard::lease;
+use switchboard_peer::lease;
 
 use crate::{ONE_SERVES, breaks, holds};
 
