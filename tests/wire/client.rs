@@ -28,10 +28,8 @@ fn an_error_of_any_form_gets_a_code_and_a_message() {
         ),
         ("true", r#"{"code":"failed","message":"","data":true}"#),
     ] {
-        let (reply, error) = (
-            serde_json::from_str("1").unwrap(),
-            serde_json::from_str(sent).unwrap(),
-        );
+        let reply = serde_json::from_str("1").unwrap();
+        let error = serde_json::from_str(sent).unwrap();
         assert_eq!(
             CallAnswer::of(reply, error),
             CallAnswer::Error(passed.into())

@@ -64,10 +64,8 @@ fn requests_and_replies_read_back() {
         request: values.value(),
     });
     let same_bytes = |released: NumberedRequest| {
-        let (bytes, frame) = (
-            postcard::to_allocvec(&released).unwrap(),
-            RequestFrame::from(released),
-        );
+        let bytes = postcard::to_allocvec(&released).unwrap();
+        let frame = RequestFrame::from(released);
         assert_eq!(frame.append_to(Vec::new()).unwrap(), bytes, "{frame:?}");
         frame
     };

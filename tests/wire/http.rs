@@ -19,7 +19,8 @@ fn a_metric_shows_as_much_of_a_hash_as_it_can_exactly() {
 
 #[test]
 fn only_line_separators_become_escapes() {
-    let (text, mut bytes) = ("\u{2028}\u{2029}Å…\\\u{85}\u{2027}¨\u{2028}", Vec::new());
+    let text = "\u{2028}\u{2029}Å…\\\u{85}\u{2027}¨\u{2028}";
+    let mut bytes = Vec::new();
     append_json(&mut bytes, &serde_json::to_vec(text).unwrap());
     assert_eq!(
         String::from_utf8_lossy(&bytes),

@@ -77,10 +77,8 @@ fn a_state_keeps_its_valid_entries_in_order() {
         state(&["b=1 , 7@x/y= \"2\"", "", ",\ta=3,b=4"]).unwrap(),
         "b=1,7@x/y= \"2\",a=3"
     );
-    let (long_key, long_value) = (
-        format!("{}=1", "k".repeat(257)),
-        format!("k={}", "v".repeat(257)),
-    );
+    let long_key = format!("{}=1", "k".repeat(257));
+    let long_value = format!("k={}", "v".repeat(257));
     for bad in [
         "",
         "a",
@@ -114,10 +112,8 @@ fn a_long_state_loses_whole_entries_and_long_ones_first() {
         state(&[&entries(40, 5).join(",")]).unwrap(),
         entries(32, 5).join(",")
     );
-    let (long, full) = (
-        format!("long={}", "v".repeat(124)),
-        entries(9, 56).join(","),
-    );
+    let long = format!("long={}", "v".repeat(124));
+    let full = entries(9, 56).join(",");
     assert_eq!((full.len(), state(&[&full]).unwrap()), (512, full.clone()));
     assert_eq!(state(&[&long, &entries(10, 56).join(",")]).unwrap(), full);
     assert_eq!(state(&[&long]).unwrap(), long);
