@@ -5,7 +5,7 @@
 
   <groupId>switchboard</groupId>
   <artifactId>switchboard-service</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <name>Switchboard for Java</name>
   <description>Switchboard for Java: a registry for WebSocket servers, pushes, calls, lookups and tokens</description>
 

@@ -18,7 +18,7 @@
     <dependency>
       <groupId>switchboard</groupId>
       <artifactId>switchboard-service</artifactId>
-      <version>0.5.0</version>
+      <version>0.6.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.tomcat.embed</groupId>

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::skip;
 
 /// Commits of all releases, oldest first.
-pub const RELEASES: [&str; 4] = ["c11ec70", "15d2877", "ab09c496", "bd4421c0"];
+pub const RELEASES: [&str; 5] = ["c11ec70", "15d2877", "ab09c496", "bd4421c0", "ce1cc71b"];
 
 /// Variable with a folder that has `COMMIT/switchboard` for each release.
 const FOLDER: &str = "SWITCHBOARD_TEST_RELEASED";
