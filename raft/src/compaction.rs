@@ -24,7 +24,7 @@
 //! once, and every majority would be slow. So each member has its own share of the limits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
@@ -63,6 +63,8 @@ pub(crate) struct LaggingMembers {
     sending: AtomicUsize,
     /// Entries below this index are not streamed any more.
     floor: AtomicU64,
+    /// Whether a member waits for the replacement of a damaged snapshot.
+    needs_new_snapshot: AtomicBool,
 }
 
 /// Marks a snapshot as being sent while this value lives.
@@ -78,6 +80,11 @@ impl LaggingMembers {
     pub(crate) fn sending(&self) -> SnapshotInTransit<'_> {
         self.sending.fetch_add(1, Ordering::Relaxed);
         SnapshotInTransit(self)
+    }
+
+    /// Asks for a snapshot in place of a damaged one, also without new entries.
+    pub(crate) fn ask_for_new_snapshot(&self) {
+        self.needs_new_snapshot.store(true, Ordering::Relaxed);
     }
 
     /// Whether the entry after `prev` may still be streamed to a member.
@@ -184,6 +191,7 @@ impl Compaction {
             let new_entries = applied.saturating_sub(snapshot);
             let is_due = new_entries >= thresholds.entries && bytes >= thresholds.snapshot_min;
             let is_costly = machine.replay_cost() >= thresholds.replay_cost;
+            let is_damaged = lagging.needs_new_snapshot.swap(false, Ordering::Relaxed);
             let outcome = if large && snapshot > purge_target {
                 // A few large entries weigh as much as many small ones, so none of them are kept
                 // behind the snapshot.
@@ -191,7 +199,7 @@ impl Compaction {
                 raft.trigger().purge_log(snapshot).await
             } else if is_costly {
                 replace_snapshot(&raft, snapshot).await
-            } else if is_due || (large && new_entries > 0) {
+            } else if is_due || is_damaged || (large && new_entries > 0) {
                 raft.trigger().snapshot().await
             } else {
                 if !large {

@@ -536,11 +536,24 @@ impl Raft {
             return Err(SnapshotError::Nothing);
         }
 
+        // Without new entries, the answer is a file that may have been on the disk for long.
+        let snapshots = &self.inner.snapshots;
+        if let Some(current) = snapshots
+            .current()
+            .filter(|current| current.index() >= target)
+        {
+            current.check_for_damage().await;
+        }
+
         let mut metrics = raft.metrics();
         let taken = Deadline::after(SNAPSHOT_TIMEOUT).limit(async {
             loop {
                 let covered = metrics.borrow_watched().snapshot.map(|id| id.index);
-                if let Some(covered) = covered.filter(|covered| *covered >= target) {
+                if let Some(covered) = covered.filter(|covered| *covered >= target)
+                    && snapshots
+                        .current()
+                        .is_none_or(|current| !current.is_damaged())
+                {
                     return Ok(covered);
                 }
 

@@ -265,6 +265,11 @@ impl NetSnapshot<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        if snapshot.snapshot.is_damaged() {
+            self.local.lagging.ask_for_new_snapshot();
+            return Err(Unreachable::from_string("the snapshot is damaged").into());
+        }
+
         let send = async {
             let within = self.local.limits.idle_max;
             let mut link = self.take_link(within).await.map_err(|e| unreachable(&e))?;

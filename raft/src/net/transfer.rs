@@ -21,7 +21,7 @@ const CHECKSUM_BYTES: usize = 4;
 const INSTALLED_BYTES_PER_S: u64 = 1 << 20;
 
 /// Sends a snapshot and waits until the receiver has installed or refused it. An early answer ends
-/// the transfer.
+/// the transfer. The file is checked after each failure that it may have caused.
 pub(super) async fn send(
     wire: &mut FramedStream,
     vote: Vote,
@@ -46,7 +46,12 @@ pub(super) async fn send(
 
     let mut sent = 0;
     while sent < bytes {
-        let chunk = read_chunk(&snapshot, sent, limits.snapshot_chunk_bytes).await?;
+        let chunk = read_chunk(&snapshot, sent, limits.snapshot_chunk_bytes).await;
+        if chunk.is_err() {
+            snapshot.check_for_damage().await;
+        }
+
+        let chunk = chunk?;
         sent += (chunk.len() - CHECKSUM_BYTES) as u64;
         if let Some(early) = decoder.next(wire).now_or_never() {
             return into_response(early?);
@@ -63,6 +68,9 @@ pub(super) async fn send(
         .limit(decoder.next(wire))
         .await
         .map_err(timed_out)??;
+    if matches!(answer, SnapshotAnswer::Failed(_)) {
+        snapshot.check_for_damage().await;
+    }
     into_response(answer)
 }
 

@@ -12,9 +12,10 @@ mod syncing_file;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use crate::blocking;
 use crate::disk::space::SpaceMonitor;
 use crate::entry::LogId;
 use crate::machine::{FrozenState, StateMachine};
@@ -33,6 +34,7 @@ pub(crate) struct SnapshotFile {
     path: PathBuf,
     /// Removes the file on drop if it was never installed.
     temporary: Option<Arc<TemporaryFile>>,
+    is_damaged: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -115,6 +117,31 @@ impl SnapshotFile {
     /// As [`verify`](Self::verify), with the path in the error.
     pub(crate) fn verify_stored(&self) -> io::Result<()> {
         self.verify().map_err(|e| with_path(&self.path, &e))
+    }
+
+    /// Checks a stored snapshot, and marks it if it is damaged.
+    pub(crate) async fn check_for_damage(&self) {
+        let file = self.clone();
+        if let Ok(Err(error)) = blocking::run(move || file.verify_stored()).await
+            && !self.is_damaged.swap(true, Relaxed)
+        {
+            tracing::error!(
+                %error,
+                "this node's snapshot is damaged, and is replaced by a new one from memory; check the disk"
+            );
+        }
+    }
+
+    /// Whether [`check_for_damage`](Self::check_for_damage) has found any.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Relaxed)
+    }
+
+    /// Whether this snapshot is newer than the current one, or a sound copy of a damaged one.
+    fn replaces(&self, current: &SnapshotFile) -> bool {
+        let own = self.head.meta.last_log_id;
+        let other = current.head.meta.last_log_id;
+        own > other || (own == other && current.is_damaged())
     }
 
     /// Reader of the whole file.
@@ -223,6 +250,7 @@ impl Snapshots {
             file: Arc::new(file),
             path,
             temporary: Some(Arc::new(temporary)),
+            is_damaged: Arc::default(),
         };
         self.install(&written)
     }
@@ -232,7 +260,7 @@ impl Snapshots {
     pub(crate) fn install(&self, snapshot: &SnapshotFile) -> io::Result<SnapshotFile> {
         let mut current = self.lock();
         if let Some(current) = current.as_ref()
-            && current.head.meta.last_log_id >= snapshot.head.meta.last_log_id
+            && !snapshot.replaces(current)
         {
             return Ok(current.clone());
         }
@@ -246,6 +274,7 @@ impl Snapshots {
             file: snapshot.file.clone(),
             path,
             temporary: None,
+            is_damaged: Arc::default(),
         };
         let older = current.replace(installed.clone());
         if let Some(older) = older.filter(|older| older.path != installed.path) {
@@ -329,6 +358,7 @@ pub(crate) fn open_file(path: &Path) -> io::Result<SnapshotFile> {
         file: Arc::new(file),
         path: path.to_owned(),
         temporary: None,
+        is_damaged: Arc::default(),
     })
 }
 

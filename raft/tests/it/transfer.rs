@@ -304,3 +304,43 @@ async fn the_disk_stays_bounded_over_many_snapshots() {
     })
     .await;
 }
+
+/// Changes the file of a node's snapshot in place.
+fn damage_snapshot(cluster: &Cluster, id: u64, damage: fn(&mut Vec<u8>)) {
+    let name = &cluster.snapshot_files(id)[0];
+    let path = cluster.data_dir(id).join("snapshots").join(name);
+
+    let mut bytes = std::fs::read(&path).unwrap();
+    damage(&mut bytes);
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_leader_replaces_a_damaged_snapshot_that_a_member_needs() {
+    let damages: [fn(&mut Vec<u8>); 4] = [
+        |bytes| bytes[5 * CHUNK] ^= 1,
+        |bytes| bytes[20] ^= 1,
+        |bytes| bytes.truncate(CHUNK),
+        Vec::clear,
+    ];
+
+    for damage in damages {
+        let (mut cluster, away, last) = with_one_away().await;
+        for id in (1..=3).filter(|id| *id != away) {
+            damage_snapshot(&cluster, id, damage);
+        }
+
+        cluster.start(away).await;
+        assert_caught_up(&cluster, away, last).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_backup_of_an_idle_member_is_no_copy_of_its_damaged_snapshot() {
+    let (cluster, ..) = with_one_away().await;
+    let leader = cluster.leader().await;
+    damage_snapshot(&cluster, leader, |bytes| bytes[CHUNK] ^= 1);
+
+    let backup = cluster.raft(leader).backup().await.unwrap();
+    backup.verify().unwrap();
+}
