@@ -1,7 +1,7 @@
 """Procedures one after the other on one cluster, with a check of its data after each.
 
 `PROCEDURES=a,b,c` chooses an order. `PROCEDURES_LONG=1` adds random ones, which `SWITCHBOARD_SEED`
-repeats. With `SWITCHBOARD_TEST_RELEASED`, the cluster can begin with release 0.4.0.
+repeats. With `SWITCHBOARD_TEST_RELEASED`, the cluster can begin with release 0.5.0.
 """
 
 import itertools
@@ -18,8 +18,8 @@ from load import Load
 from messages import RULE, TOPIC, Contents, Messages
 from sandbox import expect, run, step
 
-# Release 0.4.0, the latest one, and the procedure that can only begin an order.
-RELEASE, FROM_RELEASE = "bd4421c0", "upgrade_from_release"
+# Release 0.5.0, the latest one, and the procedure that can only begin an order.
+RELEASE, FROM_RELEASE = "ce1cc71b", "upgrade_from_release"
 
 
 @dataclass(frozen=True)

@@ -66,7 +66,7 @@ const VOLATILE: [&str; 7] = [
 ];
 
 /// Parts that a restore ends or adds to.
-const NOT_RESTORED: [&str; 4] = ["gateways", "topics", "users", "audit"];
+const NOT_RESTORED: [&str; 5] = ["gateways", "topics", "users", "members", "audit"];
 
 /// Reads the state at a node. The cluster has apps if the client has a key.
 pub async fn read(http: &Http, api: &str) -> Value {
@@ -117,6 +117,12 @@ pub async fn assert_kept(what: &str, released: &Value, http: &Http, api: &str) {
     };
     let mut today = read(http, api).await;
     today["rules"] = http.get(api, "/v1/message-rules").await.body["rules"].take();
+    today["member rules"] = http.get(api, "/v1/member-rules").await.body["rules"].take();
+    for (topic, _) in released["members"].as_object().into_iter().flatten() {
+        let path = format!("/v1/topics/{topic}/users");
+        today["members"][topic] = http.get(api, &path).await.body["users"].take();
+    }
+
     assert_none(&losses(what, released, &today, &same));
 }
 

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use switchboard_test_kit::{installed, released_program, skip_unsupported};
+use switchboard_test_kit::{RELEASES, installed, released_program, skip_unsupported};
 use tokio::process::Command;
 
 use crate::harness::packages::{NODE_MODULES, Packages, project_file, run, run_program};
@@ -14,16 +14,19 @@ use crate::harness::{Cluster, PROGRAM};
 /// Time limit of a run of many cases. It only ends a hang, because each wait has its own deadline.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Release whose four registries have to work with this program, and beside today's registries.
-const RELEASE: &str = "bd4421c0";
+/// Releases whose four registries have to work with this program, and beside today's registries.
+const REGISTRY_RELEASES: &[&str] = RELEASES.split_at(3).1;
+
+/// The first of them, which knows no member rules.
+const BEFORE_MEMBERS: &str = REGISTRY_RELEASES[0];
 
 /// Cases of the gate for a released registry.
-const SHORT_CASES: &str = "welcome join newest-wins empty-cluster member-old-registry";
+const SHORT_CASES: &str = "welcome join newest-wins empty-cluster";
 
 /// Cases that a released registry passes, without those that only wait for leases and timeouts.
 const RELEASED_CASES: &str = "workers welcome session payloads filters repeats order join leave queries subscribe \
     topic-lists published churn newest-wins oldest-wins kick ban drain calls call-ends server-calls limits apps \
-    empty-cluster rolling-restart killed-carrier lost-majority member-old-registry shutdown";
+    empty-cluster rolling-restart killed-carrier lost-majority shutdown";
 
 /// Cases in which two servers push to each other, call each other, or contend for a user.
 const FLEET_CASES: &str =
@@ -70,15 +73,21 @@ impl Library {
         }
     }
 
-    /// Runs today's registry with the released program. The case `apps` has a server with settings
-    /// that this program lacks. Then that program is one gateway of a cluster with member rules.
-    async fn attach_to_the_release(&self) {
-        let Some(program) = released_program(RELEASE) else {
+    /// Runs today's registry with the released programs. The case `apps` has a server with settings
+    /// that the first one lacks. Then that program is one gateway of a cluster with member rules.
+    async fn attach_to_the_releases(&self) {
+        let Some(suite) = self.suite().await else {
             return;
         };
-        if let Some(suite) = self.suite().await {
+        for program in REGISTRY_RELEASES
+            .iter()
+            .copied()
+            .filter_map(released_program)
+        {
             pass_cases_with(&program, &suite, &["--server", self.server], "apps").await;
+        }
 
+        if let Some(program) = released_program(BEFORE_MEMBERS) {
             let released = program.to_str().unwrap();
             let arguments = ["--server", self.server, "--released", released];
             pass_cases(&suite, &arguments, "member-old-carrier").await;
@@ -124,14 +133,26 @@ impl Library {
         succeed(&mut script).await;
     }
 
-    /// Runs cases with the released registry alone, and then `fleet_cases` in one fleet with
+    async fn pass_with_the_releases(&self, cases: &str, fleet_cases: Option<&str>) {
+        for &release in REGISTRY_RELEASES {
+            let of_members = if release == BEFORE_MEMBERS {
+                "member-old-registry"
+            } else {
+                "members"
+            };
+            self.pass_with(release, &format!("{cases} {of_members}"), fleet_cases)
+                .await;
+        }
+    }
+
+    /// Runs cases with a released registry alone, and then `fleet_cases` in one fleet with
     /// today's registry, where the two take both roles in turn.
-    async fn pass_with_the_release(&self, cases: &str, fleet_cases: Option<&str>) {
+    async fn pass_with(&self, release: &str, cases: &str, fleet_cases: Option<&str>) {
         let Some(suite) = self.suite().await else {
             return;
         };
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let Some(released) = self.released_server(folder.path()).await else {
+        let Some(released) = self.released_server(release, folder.path()).await else {
             return;
         };
         pass_cases(&suite, &["--server", &released], cases).await;
@@ -144,13 +165,13 @@ impl Library {
 
     /// Unpacks the release, and returns the command of its server under test. Node and Python use
     /// today's installed packages.
-    async fn released_server(&self, folder: &Path) -> Option<String> {
+    async fn released_server(&self, release: &str, folder: &Path) -> Option<String> {
         let mut git = command("git");
         git.args(["archive", "--output"])
             .arg(folder.join("release.tar"))
-            .args([RELEASE, "clients", "examples"]);
+            .args([release, "clients", "examples"]);
         if run_program(&mut git, LIMIT).await.is_err() {
-            skip_unsupported(&format!("the history lacks the release {RELEASE}"));
+            skip_unsupported(&format!("the history lacks the release {release}"));
             return None;
         }
         run("tar -xf release.tar", folder).await;
@@ -237,14 +258,14 @@ macro_rules! black_box_tests {
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn attaches_to_a_released_gateway() {
-            LIBRARY.attach_to_the_release().await;
+            LIBRARY.attach_to_the_releases().await;
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         #[ignore = "starts many processes: .ci/full registries"]
         async fn has_a_release_that_works_alone_and_in_one_fleet_with_it() {
             LIBRARY
-                .pass_with_the_release(super::RELEASED_CASES, Some(super::FLEET_CASES))
+                .pass_with_the_releases(super::RELEASED_CASES, Some(super::FLEET_CASES))
                 .await;
         }
     };
@@ -316,7 +337,7 @@ mod node {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_released_registry_for_node_works_and_outlasts_a_cluster_without_data() {
-        LIBRARY.pass_with_the_release(SHORT_CASES, None).await;
+        LIBRARY.pass_with_the_releases(SHORT_CASES, None).await;
     }
 }
 
