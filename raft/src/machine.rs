@@ -59,4 +59,9 @@ pub trait FrozenState: Send {
     /// Writes the whole state in bounded memory: `to` is a buffered file. Called off the async
     /// workers. Equal states must give equal bytes, so that members can be compared.
     fn write_to(&self, to: &mut dyn io::Write) -> io::Result<()>;
+
+    /// Stores the results of the applied entries that are no part of the state, in at most `room`
+    /// bytes. Called off the async workers before a snapshot, after which no restart applies these
+    /// entries again.
+    fn save_history(&self, _cluster_id: u64, _room: u64) {}
 }

@@ -89,14 +89,19 @@ impl NodeClients {
 
     /// Ways to the API of a node, in the order in which they should be tried.
     pub fn of(&self, member: &Member) -> Vec<NodeApi> {
+        self.at(member.id, &member.peer, &member.api)
+    }
+
+    /// Like [`Self::of`], for the id and the two addresses of a node.
+    pub fn at(&self, id: u64, peer: &str, api: &str) -> Vec<NodeApi> {
         let mut ways = Vec::new();
-        if let Some(trusted) = self.trusted(member.id)
-            && !member.peer.is_empty()
+        if let Some(trusted) = self.trusted(id)
+            && !peer.is_empty()
         {
-            ways.push(NodeApi::new(&member.peer, trusted));
+            ways.push(NodeApi::new(peer, trusted));
         }
-        if self.accepts_plain && !member.api.is_empty() {
-            ways.push(NodeApi::new(&member.api, self.plain.clone()));
+        if self.accepts_plain && !api.is_empty() {
+            ways.push(NodeApi::new(api, self.plain.clone()));
         }
         ways
     }

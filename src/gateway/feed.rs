@@ -93,7 +93,8 @@ pub(super) async fn pass_on(
     .await
 }
 
-/// Asks the directory nodes in turn, beginning at a random one, until one is available.
+/// Asks the directory nodes in turn, beginning at a random one, until one is available and
+/// retains the requested changes.
 async fn first_answer<T, F>(
     directory: &Directory,
     http: &NodeClients,
@@ -115,6 +116,7 @@ where
     }
 
     let mut why = String::from("no directory node can be reached");
+    let mut floors = Vec::new();
     let apis: Vec<_> = members.iter().flat_map(|member| http.of(member)).collect();
     for api in apis {
         let url = api.url.clone();
@@ -122,11 +124,15 @@ where
             Err(FeedError::Unavailable(refused)) => {
                 why = format!("the directory node at {url}: {refused}")
             }
+            Err(FeedError::Compacted { oldest }) => floors.push(oldest),
             settled => return settled,
         }
     }
 
-    Err(FeedError::Unavailable(why))
+    Err(match floors.into_iter().min() {
+        Some(oldest) => FeedError::Compacted { oldest },
+        None => FeedError::Unavailable(why),
+    })
 }
 
 fn unavailable(why: impl Display) -> FeedError {

@@ -33,7 +33,10 @@ use crate::api::backups::Backups;
 use crate::api::topics::Topics;
 use crate::app_secrets::AppSecrets;
 use crate::app_upkeep::AppUpkeep;
+use crate::backfill::Backfill;
+use crate::backfill::link::SegmentServer;
 use crate::backup_schedule::BackupTask;
+use crate::changes::files::SegmentFiles;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
 use crate::gateway_versions::GatewayVersions;
@@ -73,6 +76,7 @@ pub(super) struct Components {
     settings: Settings,
     state: Arc<ReplicatedDirectory>,
     hub: Arc<WatchHub>,
+    files: Arc<SegmentFiles>,
     app_secrets: Arc<AppSecrets>,
     gateway_versions: Arc<GatewayVersions>,
     proposals: Proposals,
@@ -103,11 +107,10 @@ impl Components {
         let started = Instant::now();
         let process = telemetry::process_name("directory", &settings.id.to_string());
         let hub = Arc::new(WatchHub::new(settings.retention()));
-        let state = Arc::new(ReplicatedDirectory::new(
-            Arc::clone(&hub),
-            &process,
-            UrlCipher(settings.secrets.clone()),
-        ));
+        let files = Arc::new(SegmentFiles::new(&settings.data_dir, Arc::clone(&hub)));
+        let urls = UrlCipher(settings.secrets.clone());
+        let state = ReplicatedDirectory::new(Arc::clone(&hub), &process, urls);
+        let state = Arc::new(state.with_files(Arc::clone(&files)));
 
         let raft_settings = settings.raft(api, peer);
         let advertised = raft_settings.advertise.clone();
@@ -158,7 +161,7 @@ impl Components {
             Arc::clone(&view) as _,
             others.clone(),
         ));
-        let readiness = Readiness::new(raft.clone(), view, advertised.peer);
+        let readiness = Readiness::new(raft.clone(), view, Arc::clone(&hub), advertised.peer);
 
         let parts = Self {
             embedded_store,
@@ -176,6 +179,7 @@ impl Components {
             settings,
             state,
             hub,
+            files,
             proposals,
             leases,
             identity: Arc::new(identity),
@@ -245,6 +249,7 @@ impl Components {
             identity: Arc::clone(&self.identity),
             requests: requests.clone(),
             watches: self.watches(&view),
+            segments: self.segment_server(),
             suspects,
             store: Arc::clone(&self.embedded_store),
             refusals: Arc::default(),
@@ -294,6 +299,7 @@ impl Components {
         tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
+        tasks.spawn(self.backfill().run());
         tasks.spawn(hashes.run(process()));
         tasks.spawn(relay::keep_resolving(others.routes().clone(), state()));
 
@@ -485,6 +491,24 @@ impl Components {
             webhook_secrets: self.webhook_secrets(),
             app_secrets: Arc::clone(&self.app_secrets),
             gateway_versions: Arc::clone(&self.gateway_versions),
+        }
+    }
+
+    fn backfill(&self) -> Backfill {
+        Backfill {
+            raft: self.raft.clone(),
+            view: Arc::clone(&self.readiness.view),
+            hub: Arc::clone(&self.hub),
+            files: Arc::clone(&self.files),
+            others: self.others.clone(),
+        }
+    }
+
+    fn segment_server(&self) -> SegmentServer {
+        SegmentServer {
+            raft: self.raft.clone(),
+            hub: Arc::clone(&self.hub),
+            files: Arc::clone(&self.files),
         }
     }
 

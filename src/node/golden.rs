@@ -32,6 +32,7 @@ use crate::log::replicated::{decode_entry, encode_entry};
 
 mod later;
 mod members;
+mod segments;
 mod tagged;
 
 use switchboard_test_support::golden as fixture;

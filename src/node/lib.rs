@@ -2,7 +2,8 @@
 //!
 //! - `log/`: the directory behind Raft: proposals, applied state, views, state hash
 //! - `leases/`: renewals, expiry, exclusive claims, release requests, crash detection
-//! - `changes/`: retained changes, with an index by user
+//! - `changes/`: retained changes, with an index by user, and their files
+//! - `backfill/`: changes before a snapshot, from these files and from other nodes
 //! - `ends/`: causes for the ends of servers and connections
 //! - `feed/`: changes as JSON lines, with a grace for offline users; histories of users
 //! - `webhooks/`: delivery of these lines to registered receivers
@@ -28,6 +29,7 @@ mod api;
 mod app_secrets;
 mod app_upkeep;
 mod assemble;
+mod backfill;
 mod backup_schedule;
 mod changes;
 mod destinations;

@@ -322,7 +322,7 @@ fn write_new_cluster(
 
     let revision = new.revision();
     let id = random::number().max(1);
-    let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory(new));
+    let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory::from(new));
     written.map_err(|source| FilesError::Write {
         dir: data_dir.to_owned(),
         source,

@@ -26,7 +26,7 @@ pub async fn write_aged(nodes: &[Settings], term: u64, revision: Revision) -> io
 
     let mut directory = Directory::new();
     directory.advance(revision);
-    switchboard_raft::write_aged(&members, term, revision, &FrozenDirectory(directory)).await
+    switchboard_raft::write_aged(&members, term, revision, &FrozenDirectory::from(directory)).await
 }
 
 /// Handle to inspect a node.

@@ -9,6 +9,7 @@ use switchboard_push::view::View;
 use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
 use switchboard_runtime::random;
 
+use crate::changes::hub::{BACKFILLING, WatchHub};
 use crate::log::view::NodeView;
 use crate::requests::{loading, members};
 
@@ -24,6 +25,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 pub struct Readiness {
     raft: Raft,
     pub(super) view: Arc<NodeView>,
+    hub: Arc<WatchHub>,
     /// Advertised peer address of this node.
     address: String,
     /// Members that do not answer, each with its address and the cause. `None` if this node has not
@@ -32,10 +34,16 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    pub(super) fn new(raft: Raft, view: Arc<NodeView>, address: String) -> Self {
+    pub(super) fn new(
+        raft: Raft,
+        view: Arc<NodeView>,
+        hub: Arc<WatchHub>,
+        address: String,
+    ) -> Self {
         Self {
             raft,
             view,
+            hub,
             address,
             absentees: Arc::default(),
         }
@@ -56,6 +64,9 @@ impl Readiness {
             && (!is_confirmed || self.raft.status().role == Role::Learner)
         {
             return Err(obstacle);
+        }
+        if is_confirmed && self.hub.awaits_backfill() {
+            return Err(BACKFILLING.to_owned());
         }
         if is_confirmed {
             return Ok(());

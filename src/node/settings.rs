@@ -21,6 +21,7 @@ use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::app_upkeep::ConfiguredApps;
 use crate::backup_schedule::BackupSchedule;
+use crate::changes::files;
 use crate::changes::hub::Retention;
 use crate::webhooks;
 
@@ -212,7 +213,7 @@ impl Settings {
             join: self.join,
             nodes: self.nodes.iter().cloned().collect(),
             autopilot: self.autopilot,
-            application_dirs: &[switchboard_store::embedded::FOLDER],
+            application_dirs: &[switchboard_store::embedded::FOLDER, files::FOLDER],
             advertise,
             heartbeat: self.heartbeat,
             election: self.election,

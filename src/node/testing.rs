@@ -11,6 +11,7 @@ use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::hub::RetentionStats;
 use crate::changes::hub::{Retention, WatchHub};
 use crate::changes::interests::Interest;
+use crate::changes::segment::Segment;
 use crate::feed::{Feeds, history};
 use crate::links::watch::{lookups, snapshot};
 use switchboard_api::{Feed, FeedError, FeedRequest, History};
@@ -100,7 +101,20 @@ impl LoneNode {
     /// Installs a snapshot.
     pub fn install(&mut self, state: Directory) {
         self.hub.restart(state.revision());
+        self.hub.end_backfill(state.revision());
         self.directory = state;
+    }
+
+    /// Takes the changes before its snapshot from a node that has applied them.
+    pub fn backfill_from(&self, other: &Self) {
+        let mut gap = self.hub.gap();
+        while let Some(until) = gap.wanted()
+            && until <= other.directory.revision()
+            && let Some(segment) = other.hub.segment(until.saturating_sub(5), until)
+        {
+            gap.add(Segment::decode(&segment.encode(), until).expect("it was just encoded"));
+        }
+        self.hub.fill(gap);
     }
 
     /// Records that a quorum confirmed a read now.
@@ -167,7 +181,7 @@ impl LoneNode {
             Err(until) => {
                 let mut changes = self
                     .hub
-                    .after(cursor, limit)
+                    .for_replicas_after(cursor, limit)
                     .map_err(|compacted| compacted.floor)?;
                 changes.retain(|change| change.revision <= until);
                 let progress = match changes.last() {

@@ -5,6 +5,7 @@
 //! | start of every link | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
+//! | segment of changes | [`SegmentRequest`] | [`SegmentAnswer`] |
 //! | link | [`LinkRequest`] | [`LinkAnswer`] |
 //! | queries | [`QueryRequest`] | [`QueryAnswer`] |
 //! | store | [`StoreRequest`] | [`StoreResponse`] |
@@ -20,6 +21,7 @@ use super::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader,
     Response, Stamp, Term, WatchFrame,
 };
+use super::segments::{SegmentAnswer, SegmentRequest};
 use super::store_link::{StoreRequest, StoreResponse};
 use super::watch::{
     ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, MEMBER_RULES_FRAME,
@@ -46,7 +48,7 @@ macro_rules! plain_frames {
 
 plain_frames! {
     "hello": Hello, HelloAnswer;
-    "watch": Stamp, WatchRequest;
+    "watch": Stamp, WatchRequest, SegmentRequest, SegmentAnswer;
     "link": Deliver, Delivered;
     "queries": GatewayRequest, GatewayResponse;
     "store": StoreRequest, StoreResponse;

@@ -16,7 +16,7 @@ pub type Versions = (u8, u8);
 
 /// Versions that this release supports. They include the newest version of every earlier release,
 /// so that processes can be replaced one by one.
-pub const SPEAKS: Versions = (3, 15);
+pub const SPEAKS: Versions = (3, 16);
 
 /// First version with these additions: each process sends a heartbeat every half second on each
 /// link, a `Term` follows a `Response`, and watches contain `Leader` frames.
@@ -67,7 +67,8 @@ pub enum Purpose {
     Watch(WatchFrom),
     /// `Deliver`s to a gateway, each answered with a `Delivered`.
     Link,
-    /// No messages: the caller only reads the name in the answer.
+    /// The caller reads the name in the answer. Since version 16, a directory node can then send
+    /// another one a `SegmentRequest`.
     Identify,
     /// Like `Control`, for opening, renewing and ending sessions. A node answers these requests
     /// independent of its other load.

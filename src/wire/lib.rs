@@ -64,6 +64,9 @@ pub mod recovery;
 pub mod request;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
+pub mod segments;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
 pub mod server_ends;
 #[cfg(feature = "directory")]
 #[doc(hidden)]

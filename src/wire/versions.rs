@@ -85,3 +85,6 @@ pub const STREAM_REPORTS: u8 = 15;
 
 /// First version with member rules, and with their memberships and reports in batches.
 pub const MEMBER_RULES: u8 = 15;
+
+/// First version in which a node hands its retained changes to another node.
+pub const SEGMENTS: u8 = 16;

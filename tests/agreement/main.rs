@@ -139,6 +139,9 @@ impl Run {
             }
             let which = self.log.rng.usize(0..2);
             self.advance(which).await;
+            self.nodes[which]
+                .node
+                .backfill_from(&self.nodes[1 - which].node);
             let which = self.log.rng.usize(0..self.feeds.len());
             self.feeds[which]
                 .step(&mut self.log, &self.nodes, &mut self.seen)

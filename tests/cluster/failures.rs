@@ -68,22 +68,16 @@ async fn a_node_that_was_away_catches_up_by_log_and_by_snapshot() {
         (installed > 0.0).then_some(())
     })
     .await;
-    // The node can't show changes that it skipped.
-    let gone = cluster
+    // The node has got the changes that it skipped, too.
+    let path = format!("/v1/users/{}/history", all[all.len() / 2]);
+    let history = cluster
         .http
-        .get(&cluster.node(away).api(), "/v1/watch?from_revision=1")
-        .await;
-    assert_eq!(
-        (gone.status, &gone.body["error"]["code"]),
-        (410, &json!("compacted")),
-        "{}",
-        gone.body
-    );
-    assert!(
-        gone.body["oldest_revision"].as_u64() > Some(1),
-        "{}",
-        gone.body
-    );
+        .get(&cluster.node(away).api(), &path)
+        .await
+        .body;
+    assert_eq!(history["oldest_revision"], 0, "{history}");
+    assert_eq!(history["events"][1]["type"], "user.online", "{history}");
+
     // The node has stored the received state on its own disk.
     cluster.nodes.values_mut().for_each(|node| node.kill());
     for node in cluster.nodes.values_mut() {

@@ -125,57 +125,6 @@ async fn everybody_tells_where_a_user_was_and_when_it_was_last_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_restart_of_all_nodes_a_history_begins_where_the_snapshot_ended() {
-    let mut cluster = Cluster::start(3, 1).await;
-    let api = cluster.gateway("gw-1").api();
-    let comes_and_goes = async |cluster: &Cluster, user: &str| {
-        cluster.connect("gw-1", user).await.close().await;
-        eventually("the user is gone", async || {
-            cluster.user(&api, user).await["last_seen"]
-                .is_string()
-                .then_some(())
-        })
-        .await;
-    };
-    comes_and_goes(&cluster, "ida").await;
-    let before = cluster.http.get(&api, "/v1/users/ida/history").await.body;
-    let last = told(&before).last().unwrap().0;
-    for node in cluster.nodes.values() {
-        assert_eq!(
-            cluster
-                .http
-                .post(&node.api(), "/v1/cluster/snapshot", json!({}))
-                .await
-                .status,
-            200
-        );
-    }
-    comes_and_goes(&cluster, "joe").await;
-    for id in 1..=3 {
-        cluster.nodes.get_mut(&id).unwrap().kill();
-    }
-    for id in 1..=3 {
-        cluster.nodes.get_mut(&id).unwrap().restart().await;
-    }
-    cluster.wait_ready().await;
-    for api in cluster.apis() {
-        let history = cluster.http.get(&api, "/v1/users/ida/history").await.body;
-        assert_eq!(history["events"], json!([]), "{api}");
-        assert!(
-            history["oldest_revision"].as_u64().unwrap() >= last,
-            "{history}"
-        );
-        assert_eq!(cluster.user(&api, "ida").await["last_seen"], Value::Null);
-        let history = cluster.http.get(&api, "/v1/users/joe/history").await.body;
-        assert_eq!(
-            history["events"].as_array().unwrap().len(),
-            4,
-            "{api}: {history}"
-        );
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_longer_retained_is_told_with_where_to_begin() {
     let cluster = Cluster::start_with(1, 1, &["--retain-events", "1000"]).await;
     let (node, gateway) = (cluster.node(1).api(), cluster.gateway("gw-1").api());

@@ -68,6 +68,7 @@ mod replicas;
 mod requests;
 mod restore;
 mod resume;
+mod retention;
 mod rooms;
 mod sdk;
 mod security;

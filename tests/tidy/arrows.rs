@@ -386,7 +386,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-pub(crate) const NODE_ARROWS: [(&str, &[&str]); 28] = [
+pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
     ("after_load", &[]),
     ("changes", &[]),
     ("metrics", &[]),
@@ -417,11 +417,13 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 28] = [
             "webhook_secrets",
         ],
     ),
-    ("readiness", &["log", "requests"]),
+    ("readiness", &["changes", "log", "requests"]),
+    ("backfill", &["changes", "log"]),
     (
         "links",
         &[
             "app_secrets",
+            "backfill",
             "changes",
             "leases",
             "log",
@@ -457,6 +459,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 28] = [
             "api",
             "app_secrets",
             "app_upkeep",
+            "backfill",
             "backup_schedule",
             "changes",
             "destinations",

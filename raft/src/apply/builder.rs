@@ -49,10 +49,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             .snapshots
             .current()
             .map_or(Ok(0), |current| current.len())?;
+        let needed = bytes + bytes / 4;
 
         let mut pause = SNAPSHOT_PAUSE_MIN;
         let (file, began) = loop {
-            if !self.snapshots.space.wait_for_room(bytes + bytes / 4).await {
+            if !self.snapshots.space.wait_for_room(needed).await {
                 return Err(io::Error::other("the replica stops"));
             }
 
@@ -60,7 +61,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             let head = self.head.clone();
             let snapshots = self.snapshots.clone();
             // The frozen state comes back, because another attempt may need it.
-            let writing = blocking::run(move || (snapshots.write(head, &*frozen), frozen));
+            let writing = blocking::run(move || {
+                let space = snapshots.space.last_checked();
+                let room = space
+                    .free
+                    .saturating_sub(space.reserve.saturating_add(needed));
+                frozen.save_history(head.history.cluster_id, room);
+                (snapshots.write(head, &*frozen), frozen)
+            });
             let (written, returned) = writing.await.map_err(io::Error::other)?;
             frozen = returned;
 

@@ -9,6 +9,7 @@ use switchboard_api::{
     Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest,
     TopicsRequest, offline_causes,
 };
+use switchboard_deadline::Deadline;
 use switchboard_directory::{
     ApiKey, Apps, Directory, Epoch, KeyHash, MemberRules, Revision, Session, Topic,
 };
@@ -39,6 +40,9 @@ use crate::requests::{Requests, members};
 
 /// Time limit of a request that the leader answers.
 const ASK_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Longest wait of a reader for a backfill. A gateway gives a node 3 s before it asks the next one.
+const BACKFILL_WAIT: Duration = Duration::from_secs(1);
 
 /// Backend of the HTTP API, with everything that its handlers use.
 #[derive(Debug)]
@@ -81,6 +85,12 @@ impl Local for NoSockets {
 }
 
 impl NodeBackend {
+    /// Waits a moment for the changes before a snapshot that this node has just loaded.
+    async fn wait_for_backfill(&self) {
+        let backfilled = self.feeds.hub.backfilled();
+        let _ = Deadline::after(BACKFILL_WAIT).limit(backfilled).await;
+    }
+
     /// Checks that this node has caught up since its start. Before that, it may lack keys, and
     /// have revoked ones.
     fn check_keys_are_known(&self) -> Result<(), String> {
@@ -232,6 +242,9 @@ impl Backend for NodeBackend {
                 .map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
 
             self.feeds.hub.reached(self.view.revision()).await;
+            if request.from.is_some() {
+                self.wait_for_backfill().await;
+            }
             self.feeds.open(request)
         })
     }
@@ -242,6 +255,8 @@ impl Backend for NodeBackend {
         revision: Revision,
     ) -> BoxFuture<'a, Result<History, FeedError>> {
         Box::pin(async move {
+            self.wait_for_backfill().await;
+
             let state = &self.requests.state;
             let (mut history, end) = history::of(&self.feeds.hub, user, revision).await;
 

@@ -1,7 +1,10 @@
 //! Changes of one revision, retained as the frame that watchers get. Older frames are compressed.
 
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use switchboard_directory::{Event, MemberEvent, Revision};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
@@ -9,10 +12,11 @@ use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::peer::WatchFrame;
 
-use super::closed_connections::RetainedSessionEnd;
+use super::closed_connections::{EndRecord, RetainedSessionEnd};
+use super::compression::decompress;
 use super::event_json;
 use super::member_events::{MemberCursor, RetainedMembers};
-use super::user_index::{RUN_BYTES, STEP_BYTES};
+use super::user_index::{EventIndex, EventPlace, RUN_BYTES, STEP_BYTES, UserEvent};
 
 /// Estimated memory of a change besides its fields: the overhead of three allocations, and its
 /// entry in the queue.
@@ -37,15 +41,31 @@ pub(crate) struct Change {
     pub(crate) ends: Box<[RetainedSessionEnd]>,
     frame: Lock<StoredFrame>,
     /// Number of events in the frame.
-    len: usize,
+    len: u32,
+    /// Whether an event has a `deliver_url`, whose credentials are in plain text here.
+    has_url: bool,
     members: Option<Box<RetainedMembers>>,
     /// Decoded events, which readers share as long as one of them has them.
     events: Lock<Weak<Vec<Event>>>,
 }
 
+/// Stored form of a change. It has no `deliver_url`, and so is not fit for replicas.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ChangeRecord {
+    frame: FrameRecord,
+    ends: Vec<EndRecord>,
+    members: Option<Bytes>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum FrameRecord {
+    Plain(Bytes),
+    Compressed(Bytes),
+}
+
 impl Change {
     /// Encodes events, and returns them beside the change.
-    pub(super) fn new(
+    pub(crate) fn new(
         revision: Revision,
         at_ms: u64,
         events: Vec<Event>,
@@ -65,11 +85,93 @@ impl Change {
             at_ms,
             ends: ends.into(),
             frame,
-            len: events.len(),
+            len: narrow(events.len()),
+            has_url: events.iter().any(has_url),
             members: (!members.is_empty()).then(|| Box::new(RetainedMembers::new(members))),
             events: Lock::new(Arc::downgrade(&events)),
         };
         (Arc::new(change), events)
+    }
+
+    /// Stored form. Blocks if the end of a session is not listed yet.
+    pub(super) fn record(&self) -> ChangeRecord {
+        let frame = if self.has_url {
+            StoredFrame::Plain(self.frame_without_urls())
+        } else {
+            self.frame.lock().clone()
+        };
+
+        ChangeRecord {
+            frame: match frame {
+                StoredFrame::Plain(frame) => FrameRecord::Plain(Bytes::copy_from_slice(&frame)),
+                StoredFrame::Compressed(bytes) => FrameRecord::Compressed(Bytes::from_owner(bytes)),
+            },
+            ends: self.ends.iter().map(RetainedSessionEnd::record).collect(),
+            members: self.members.as_deref().map(RetainedMembers::record),
+        }
+    }
+
+    fn frame_without_urls(&self) -> Encoded<WatchMessage> {
+        let mut events = Arc::unwrap_or_clone(self.events());
+        for event in &mut events {
+            if let Event::SessionOpened { session, .. } = event {
+                Arc::make_mut(session).addresses.deliver_url = None;
+            }
+        }
+
+        framed::encode(&WatchMessage::from(WatchFrame::Events {
+            revision: self.revision,
+            at_ms: self.at_ms,
+            events,
+        }))
+    }
+
+    /// Checks a stored form; `None` if it is invalid.
+    pub(super) fn from_record(record: ChangeRecord) -> Option<Self> {
+        let plain = match &record.frame {
+            FrameRecord::Plain(bytes) => bytes.clone(),
+            FrameRecord::Compressed(bytes) => decompress(bytes)?.into(),
+        };
+        let (_length, message) = plain.split_first_chunk::<4>()?;
+        let WatchMessage::Directory(WatchFrame::Events {
+            revision,
+            at_ms,
+            events,
+        }) = framed::decode(message).ok()?
+        else {
+            return None;
+        };
+
+        let ends: Box<[_]> = record
+            .ends
+            .iter()
+            .map(RetainedSessionEnd::from_record)
+            .collect();
+        let is_in_order = ends.is_sorted_by(|earlier, later| earlier.event < later.event);
+        if !is_in_order || ends.last().is_some_and(|last| last.event >= events.len()) {
+            return None;
+        }
+
+        let frame = match record.frame {
+            FrameRecord::Plain(bytes) => StoredFrame::Plain(Encoded::from_encoded(bytes).fitted()),
+            FrameRecord::Compressed(bytes) => StoredFrame::Compressed(Arc::from(&*bytes)),
+        };
+        let members = match record.members {
+            Some(members) => Some(Box::new(RetainedMembers::from_record(&members)?)),
+            None => None,
+        };
+        let change = Self {
+            revision,
+            at_ms,
+            ends,
+            frame: Lock::new(frame),
+            len: narrow(events.len()),
+            has_url: false,
+            members,
+            events: Lock::default(),
+        };
+        change.compress();
+        Some(change)
     }
 
     /// Whether the frame has events. A revision may have only member events.
@@ -91,9 +193,11 @@ impl Change {
     }
 
     /// Compresses a large frame. From now on each reader makes a copy of it.
-    pub(super) fn compress(&self) {
-        let frame = self.frame();
-        if frame.len() >= COMPRESSED_FROM_BYTES {
+    pub(crate) fn compress(&self) {
+        let stored = self.frame.lock().clone();
+        if let StoredFrame::Plain(frame) = stored
+            && frame.len() >= COMPRESSED_FROM_BYTES
+        {
             *self.frame.lock() =
                 StoredFrame::Compressed(lz4_flex::compress_prepend_size(&frame).into());
         }
@@ -101,7 +205,7 @@ impl Change {
 
     /// Number of events, including member events.
     pub(super) fn len(&self) -> usize {
-        self.len + self.members.as_deref().map_or(0, RetainedMembers::len)
+        self.len as usize + self.members.as_deref().map_or(0, RetainedMembers::len)
     }
 
     /// Member events, if there are any.
@@ -143,16 +247,56 @@ impl Change {
         lines + ends.map(|listed| listed.lines()).sum::<u32>()
     }
 
+    /// Adds the events of this change to an index.
+    pub(super) fn index_events(&self, events: &[Event], index: &mut EventIndex) {
+        let first = EventPlace {
+            revision: self.revision,
+            event: 0,
+            row: None,
+        };
+        let of_users = events.iter().map(|event| {
+            Some(UserEvent {
+                user: event.user()?,
+                is_close: event_json::is_close(event),
+            })
+        });
+        index.add(first, of_users);
+    }
+
+    /// Adds some of the connections that the end of a session closed, if they are listed.
+    pub(super) fn index_rows(&self, event: usize, rows: Range<usize>, index: &mut EventIndex) {
+        let Some(listed) = self.end(event).and_then(RetainedSessionEnd::listed) else {
+            return;
+        };
+
+        let first = EventPlace {
+            revision: self.revision,
+            event: narrow(event),
+            row: Some(narrow(rows.start)),
+        };
+        let closes = rows.map(|row| {
+            Some(UserEvent {
+                user: listed.user(row),
+                is_close: true,
+            })
+        });
+        index.add(first, closes);
+    }
+
+    /// Estimated number of steps in an index.
+    pub(super) fn steps(&self) -> usize {
+        let rows =
+            |end: &RetainedSessionEnd| end.listed().map_or(end.expected(), |listed| listed.len());
+        self.len as usize + self.ends.iter().map(rows).sum::<usize>()
+    }
+
     pub(super) fn is_settled(&self) -> bool {
         self.ends.iter().all(|end| end.listed().is_some())
     }
 
     /// Estimated memory, with the steps in the index.
     pub(super) fn bytes(&self) -> usize {
-        let closed = |end: &RetainedSessionEnd| {
-            let rows = end.listed().map_or(end.expected(), |listed| listed.len());
-            size_of::<RetainedSessionEnd>() + end.bytes() + rows * STEP_BYTES
-        };
+        let closed = |end: &RetainedSessionEnd| size_of::<RetainedSessionEnd>() + end.bytes();
         let fixed = size_of::<Self>() + OVERHEAD_BYTES + RUN_BYTES;
         let frame = match &*self.frame.lock() {
             StoredFrame::Plain(frame) => frame.len(),
@@ -161,8 +305,16 @@ impl Change {
         let ends: usize = self.ends.iter().map(closed).sum();
         let members = self.members.as_deref().map_or(0, RetainedMembers::bytes);
 
-        fixed + frame + self.len * STEP_BYTES + ends + members
+        fixed + frame + self.steps() * STEP_BYTES + ends + members
     }
+}
+
+fn has_url(event: &Event) -> bool {
+    matches!(event, Event::SessionOpened { session, .. } if session.addresses.deliver_url.is_some())
+}
+
+fn narrow(number: usize) -> u32 {
+    u32::try_from(number).expect("an entry changes far less than 2^32 connections")
 }
 
 fn events_of(message: WatchMessage) -> Vec<Event> {

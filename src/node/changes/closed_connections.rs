@@ -7,6 +7,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use serde::{Deserialize, Serialize};
 use switchboard_directory::{
     ConnectionId, Directory, Epoch, Event, Reason, Revision, Serial, SessionEnd,
 };
@@ -39,8 +40,16 @@ pub(crate) struct RetainedSessionEnd {
     listed: OnceCell<Arc<ClosedConnections>>,
 }
 
-/// List of everything that the end of a session closed, in order.
-#[derive(Debug)]
+/// Stored form of the end of a session.
+#[derive(Serialize, Deserialize)]
+pub(super) struct EndRecord {
+    event: usize,
+    server_cause: Option<ServerEndCause>,
+    closed: Arc<ClosedConnections>,
+}
+
+/// List of everything that the end of a session closed, in order. Its fields are a stored format.
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ClosedConnections {
     epoch: Epoch,
     gateway: Arc<str>,
@@ -48,17 +57,20 @@ pub(crate) struct ClosedConnections {
     rows: Box<[ClosedConnection]>,
     /// Topics that the session left. They come after the connections.
     topics: Box<[Arc<str>]>,
+    #[serde(skip)]
     lines: u32,
+    #[serde(skip)]
     bytes: usize,
 }
 
 /// Closed connection.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct ClosedConnection {
     user: Arc<str>,
     serial: Serial,
     granted: Revision,
     /// Number of feed lines of the rows before this one.
+    #[serde(skip)]
     lines_before: u32,
     /// Whether this was the last connection of the user.
     last: bool,
@@ -93,6 +105,46 @@ impl RetainedSessionEnd {
             frozen: Mutex::new(frozen),
             listed,
         }
+    }
+
+    /// End at the position `event`, with the events of its connections and then of its topics.
+    pub(crate) fn of_events(
+        event: usize,
+        server_cause: Option<ServerEndCause>,
+        epoch: Epoch,
+        closed: impl IntoIterator<Item = Event>,
+    ) -> Self {
+        let listed = ClosedConnections::of_events(epoch, closed);
+        Self {
+            event,
+            server_cause,
+            epoch,
+            expected: listed.connections() as u64,
+            frozen: Mutex::new(None),
+            listed: OnceCell::from(Arc::new(listed)),
+        }
+    }
+
+    /// Stored form. Blocks if the list does not exist yet.
+    pub(super) fn record(&self) -> EndRecord {
+        // The copy is released after the list is made, so this order finds one of them.
+        let frozen = self.frozen();
+        let closed = self.listed().cloned().unwrap_or_else(|| {
+            let frozen = frozen.expect("the copy stays until the list exists");
+            Arc::new(list(&frozen, self.epoch))
+        });
+
+        EndRecord {
+            event: self.event,
+            server_cause: self.server_cause,
+            closed,
+        }
+    }
+
+    pub(super) fn from_record(record: &EndRecord) -> Self {
+        let closed = &record.closed;
+        let events = (0..closed.len()).map(|row| closed.event(row));
+        Self::of_events(record.event, record.server_cause, closed.epoch, events)
     }
 
     /// Returns the list, which the first call makes.
@@ -168,6 +220,51 @@ impl ClosedConnections {
         }
     }
 
+    fn of_events(epoch: Epoch, events: impl IntoIterator<Item = Event>) -> Self {
+        let mut closed = Self {
+            epoch,
+            ..Self::empty()
+        };
+        let mut rows = Vec::new();
+        let mut topics = Vec::new();
+
+        for event in events {
+            let lines_before = closed.lines;
+            closed.lines += event_json::count(&event);
+            match event {
+                Event::Closed {
+                    id,
+                    user,
+                    gateway,
+                    granted,
+                    reason,
+                    last,
+                } => {
+                    closed.bytes += ROW_BYTES + user.len();
+                    closed.gateway = gateway;
+                    closed.reason = reason;
+                    rows.push(ClosedConnection {
+                        user,
+                        serial: id.serial,
+                        granted,
+                        lines_before,
+                        last,
+                    });
+                }
+                Event::TopicLeft { topic, gateway, .. } => {
+                    closed.bytes += size_of::<Arc<str>>() + topic.len();
+                    closed.gateway = gateway;
+                    topics.push(topic);
+                }
+                _ => {}
+            }
+        }
+
+        closed.rows = rows.into();
+        closed.topics = topics.into();
+        closed
+    }
+
     /// Number of events.
     pub(crate) fn len(&self) -> usize {
         self.rows.len() + self.topics.len()
@@ -218,51 +315,8 @@ impl ClosedConnections {
 }
 
 fn list(frozen: &Directory, epoch: Epoch) -> ClosedConnections {
-    let mut closed = ClosedConnections {
-        epoch,
-        ..ClosedConnections::empty()
-    };
-
-    let mut rows = Vec::new();
-    for event in frozen.closed_by(epoch, None) {
-        let lines_before = closed.lines;
-        closed.lines += event_json::count(&event);
-        let Event::Closed {
-            id,
-            user,
-            gateway,
-            granted,
-            reason,
-            last,
-        } = event
-        else {
-            continue;
-        };
-
-        closed.bytes += ROW_BYTES + user.len();
-        closed.gateway = gateway;
-        closed.reason = reason;
-        rows.push(ClosedConnection {
-            user,
-            serial: id.serial,
-            granted,
-            lines_before,
-            last,
-        });
-    }
-    closed.rows = rows.into();
-
-    let mut topics = Vec::new();
-    for event in frozen.left_by(epoch, None) {
-        closed.lines += event_json::count(&event);
-        let Event::TopicLeft { topic, gateway, .. } = event else {
-            continue;
-        };
-
-        closed.bytes += size_of::<Arc<str>>() + topic.len();
-        closed.gateway = gateway;
-        topics.push(topic);
-    }
-    closed.topics = topics.into();
-    closed
+    let events = frozen
+        .closed_by(epoch, None)
+        .chain(frozen.left_by(epoch, None));
+    ClosedConnections::of_events(epoch, events)
 }

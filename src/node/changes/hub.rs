@@ -3,6 +3,8 @@
 //! A watcher is a cursor into the retained changes. A watcher that falls behind them gets an error,
 //! so it never skips a change unnoticed.
 
+mod gap;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
@@ -12,9 +14,10 @@ use tokio::sync::{Notify, watch};
 
 use super::change::Change;
 use super::closed_connections::RetainedSessionEnd;
-use super::event_json;
 use super::interests::Interests;
-use super::user_index::{EventIndex, EventPlace, UserEvent};
+use super::user_index::{EventIndex, EventPlace};
+pub(crate) use gap::Gap;
+use gap::GapIndex;
 
 /// Maximum changes that the publisher frees itself. The end of a large session can displace
 /// hundreds of thousands at once, and applying must not wait for that.
@@ -25,6 +28,9 @@ const DECODED_MAX: usize = 4096;
 
 /// Index steps added or read under one lock, which takes well under a millisecond.
 const SLICE: usize = 1024;
+
+/// Reason why a node is not ready during a backfill, and why a reader of earlier changes waits.
+pub(crate) const BACKFILLING: &str = "this node loads its retained events; wait for it";
 
 /// Limits of the retained changes, of which the first one reached applies. With 0 events nothing is
 /// retained, for files that are only inspected.
@@ -44,6 +50,8 @@ pub(crate) struct WatchHub {
     /// Revision of the oldest change with an end of a session that is not listed and indexed yet.
     unsettled: watch::Sender<Revision>,
     work: Notify,
+    /// Revision of a loaded snapshot whose earlier changes are still being sought.
+    backfill: watch::Sender<Option<Revision>>,
     /// Revision of the oldest request for a release that nobody has taken.
     release: watch::Sender<Option<Revision>>,
     /// Values that take milliseconds to free, which applying must not wait for.
@@ -77,9 +85,16 @@ struct RetainedChanges {
     decoded_events: usize,
     /// All changes after this revision are retained.
     floor: Revision,
+    /// Revision of the snapshot that the state began with. Earlier changes come from segments.
+    snapshot: Revision,
+    /// Whether a limit has displaced a change.
+    is_full: bool,
     events: usize,
     bytes: usize,
+    /// Index of the changes after the snapshot.
     by_user: EventIndex,
+    /// Indexes of the earlier changes, the newest first.
+    gap_indexes: Vec<GapIndex>,
     /// Changes with ends of sessions that are not listed and indexed yet.
     unsettled: VecDeque<Arc<Change>>,
     /// Revisions at which apps were created. Earlier changes belong to removed apps with these ids.
@@ -115,6 +130,7 @@ impl WatchHub {
             applied: watch::Sender::default(),
             unsettled: watch::Sender::new(Revision::MAX),
             work: Notify::new(),
+            backfill: watch::Sender::new(None),
             release: watch::Sender::new(None),
             dropped: Mutex::default(),
             retention,
@@ -181,6 +197,7 @@ impl WatchHub {
             let RetainedChange { change, bytes } =
                 held.changes.pop_front().expect("there is more than one");
             held.floor = change.revision;
+            held.is_full = true;
             held.events -= change.len();
             held.bytes -= bytes;
             freed += 1;
@@ -194,6 +211,7 @@ impl WatchHub {
         }
 
         held.by_user.trim(held.floor);
+        held.gap_indexes.retain(|index| index.until > held.floor);
         if !later.is_empty() {
             self.free_later(Garbage::Changes { _changes: later });
         }
@@ -205,13 +223,14 @@ impl WatchHub {
             .send_modify(|position| position.applied = revision);
     }
 
-    /// Starts over after a snapshot replaced the state. Earlier changes are no longer retained.
+    /// Starts over after a snapshot replaced the state. A backfill brings the earlier changes.
     pub(crate) fn restart(&self, revision: Revision) {
         let former = {
             let mut held = self.held();
             let former =
                 std::mem::replace(&mut *held, RetainedChanges::new(revision, self.retention));
             self.publish_unsettled(&held);
+            self.backfill.send_replace(Some(revision));
             former
         };
         self.free_later(Garbage::All {
@@ -247,19 +266,17 @@ impl WatchHub {
         limit: usize,
     ) -> Result<Vec<Arc<Change>>, CompactedError> {
         let held = self.held();
-        if cursor < held.floor {
-            return Err(CompactedError { floor: held.floor });
-        }
+        held.after(cursor, limit, held.floor)
+    }
 
-        let start = held
-            .changes
-            .partition_point(|kept| kept.change.revision <= cursor);
-        Ok(held
-            .changes
-            .range(start..)
-            .take(limit)
-            .map(|kept| Arc::clone(&kept.change))
-            .collect())
+    /// Like [`Self::after`], without the changes from segments, which lack the URLs of sessions.
+    pub(crate) fn for_replicas_after(
+        &self,
+        cursor: Revision,
+        limit: usize,
+    ) -> Result<Vec<Arc<Change>>, CompactedError> {
+        let held = self.held();
+        held.after(cursor, limit, held.floor.max(held.snapshot))
     }
 
     /// Revision after which all changes happened that are at most `age_ms` older than the latest
@@ -357,6 +374,14 @@ impl WatchHub {
         let mut walk = self.held().by_user.begin_walk(user);
         while self.held().by_user.walk(&mut walk, SLICE, &mut places) {
             tokio::task::yield_now().await;
+        }
+
+        let gap_indexes = self.held().gap_indexes.clone();
+        for GapIndex { by_user, .. } in gap_indexes {
+            let mut walk = by_user.begin_walk(user);
+            while by_user.walk(&mut walk, SLICE, &mut places) {
+                tokio::task::yield_now().await;
+            }
         }
 
         places.sort_unstable();
@@ -473,12 +498,36 @@ impl RetainedChanges {
             decoded: VecDeque::new(),
             decoded_events: 0,
             floor,
+            snapshot: floor,
+            is_full: false,
             events: 0,
             bytes: 0,
             by_user: EventIndex::new(retention.events),
+            gap_indexes: Vec::new(),
             unsettled: VecDeque::new(),
             app_starts: BTreeMap::new(),
         }
+    }
+
+    fn after(
+        &self,
+        cursor: Revision,
+        limit: usize,
+        floor: Revision,
+    ) -> Result<Vec<Arc<Change>>, CompactedError> {
+        if cursor < floor {
+            return Err(CompactedError { floor });
+        }
+
+        let start = self
+            .changes
+            .partition_point(|kept| kept.change.revision <= cursor);
+        Ok(self
+            .changes
+            .range(start..)
+            .take(limit)
+            .map(|kept| Arc::clone(&kept.change))
+            .collect())
     }
 
     fn position(&self, revision: Revision) -> Option<usize> {
@@ -490,20 +539,7 @@ impl RetainedChanges {
     /// Indexes the events of a change. The connections of ended sessions follow once they are
     /// listed.
     fn index(&mut self, change: &Change, events: &Arc<Vec<Event>>) {
-        let first = EventPlace {
-            revision: change.revision,
-            event: 0,
-            row: None,
-        };
-        self.by_user.add(
-            first,
-            events.iter().map(|event| {
-                Some(UserEvent {
-                    user: event.user()?,
-                    is_close: event_json::is_close(event),
-                })
-            }),
-        );
+        change.index_events(events, &mut self.by_user);
 
         self.decoded_events += events.len();
         while self.decoded_events > DECODED_MAX
@@ -530,28 +566,11 @@ impl RetainedChanges {
     /// Indexes some of the connections that the end of a session closed. Returns `false` if the
     /// change is no longer retained.
     fn index_rows(&mut self, change: &Change, event: usize, rows: std::ops::Range<usize>) -> bool {
-        let Some(listed) = change.end(event).and_then(RetainedSessionEnd::listed) else {
-            return false;
-        };
-        if change.revision <= self.floor {
+        if change.revision <= self.floor.max(self.snapshot) {
             return false;
         }
 
-        let narrow = |number: usize| {
-            u32::try_from(number).expect("an entry changes far less than 2^32 connections")
-        };
-        let first = EventPlace {
-            revision: change.revision,
-            event: narrow(event),
-            row: Some(narrow(rows.start)),
-        };
-        let closes = rows.map(|row| {
-            Some(UserEvent {
-                user: listed.user(row),
-                is_close: true,
-            })
-        });
-        self.by_user.add(first, closes);
+        change.index_rows(event, rows, &mut self.by_user);
         true
     }
 
@@ -565,7 +584,10 @@ impl RetainedChanges {
             .find(in_end)
             .map(|change| change.revision);
 
-        let revision = self.by_user.closed(user).max(unsettled)?;
+        let revision = self.by_user.closed(user).max(unsettled).or_else(|| {
+            let mut indexes = self.gap_indexes.iter();
+            indexes.find_map(|index| index.by_user.closed(user))
+        })?;
         // An earlier close is that of a user in a removed app with the same id.
         if revision <= self.start_of(scope::app_of(user)) {
             return None;

@@ -1,7 +1,10 @@
 //! Member events of one revision. They are retained beside its frame, because no replica gets them.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::MemberEvent;
+
+use super::compression::decompress;
 
 /// Estimated overhead of two allocations.
 const OVERHEAD_BYTES: usize = 32;
@@ -49,6 +52,27 @@ impl RetainedMembers {
         // A copy, because an allocator may shrink the larger buffer without freeing any of it.
         let compressed = Box::from(lz4_flex::compress_prepend_size(&records).as_slice());
         Self { compressed, len }
+    }
+
+    /// Stored form.
+    pub(super) fn record(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.compressed)
+    }
+
+    /// Checks a stored form; `None` if it is invalid.
+    pub(super) fn from_record(compressed: &[u8]) -> Option<Self> {
+        let records = decompress(compressed)?;
+        let mut unread = records.as_slice();
+        let mut len = 0;
+        while !unread.is_empty() {
+            (_, unread) = postcard::take_from_bytes::<MemberRecord<'_>>(unread).ok()?;
+            len += 1;
+        }
+
+        Some(Self {
+            compressed: compressed.into(),
+            len,
+        })
     }
 
     /// Number of events.

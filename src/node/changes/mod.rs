@@ -2,8 +2,13 @@
 
 pub(super) mod change;
 pub(super) mod closed_connections;
+mod compression;
 pub(super) mod event_json;
+pub(super) mod files;
 pub(super) mod hub;
 pub(super) mod interests;
 pub(super) mod member_events;
+pub(super) mod segment;
+#[cfg(test)]
+mod tests;
 pub(super) mod user_index;

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use crate::changes::change::Change;
 use crate::changes::closed_connections::ClosedConnections;
 use crate::changes::event_json::{self, ServerDownLine};
-use crate::changes::hub::{Position, WatchHub};
+use crate::changes::hub::{BACKFILLING, Position, WatchHub};
 use crate::changes::member_events::MemberCursor;
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
@@ -68,6 +68,15 @@ pub(super) struct FeedEntry {
     pub(super) first_waiting: Option<FeedPlace>,
 }
 
+/// Point at which a reader has taken over from another one, as a new leader does for a webhook.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Takeover {
+    /// Place before which the former reader has reported each absence, or has seen its end.
+    pub(super) settled: FeedPlace,
+    /// Revision beyond which the former reader has seen nothing.
+    pub(super) revision: Revision,
+}
+
 /// State of one feed.
 struct FeedReader {
     feeds: Arc<Feeds>,
@@ -77,11 +86,12 @@ struct FeedReader {
     /// Mark up to which lines are not shown again.
     skip: Mark,
     absences: Absences,
+    takeover: Option<Takeover>,
     /// Whether lines contain the mark to resume after, because revision and number are not enough.
     includes_marks: bool,
     position: watch::Receiver<Position>,
     restarts: u64,
-    /// Start of the reader's app, when the reader began.
+    /// Start of the reader's app, when the reader began, or the floor if that was higher.
     app_start: Revision,
     changes: VecDeque<Arc<Change>>,
     expanding: Option<Expansion>,
@@ -111,7 +121,7 @@ struct Expansion {
 impl Feeds {
     /// Opens a feed. A linearizable read must have covered the requested mark.
     pub(super) fn open(self: &Arc<Self>, request: FeedRequest) -> Result<Feed, FeedError> {
-        Ok(self.read(request, true)?.map(|entry| entry.item).boxed())
+        Ok(self.read(request, None)?.map(|entry| entry.item).boxed())
     }
 
     /// Opens a feed that gives the subject and the place of each line. Its lines contain no marks,
@@ -119,19 +129,21 @@ impl Feeds {
     pub(super) fn follow(
         self: &Arc<Self>,
         request: FeedRequest,
+        takeover: Takeover,
     ) -> Result<BoxStream<'static, FeedEntry>, FeedError> {
-        self.read(request, false)
+        self.read(request, Some(takeover))
     }
 
     fn read(
         self: &Arc<Self>,
         request: FeedRequest,
-        includes_marks: bool,
+        takeover: Option<Takeover>,
     ) -> Result<BoxStream<'static, FeedEntry>, FeedError> {
         let position = self.hub.follow();
         let Position { applied, restarts } = *position.borrow();
         let skip = request.from.unwrap_or((applied, None));
-        let floor = self.hub.floor();
+        let final_floor = self.hub.final_floor();
+        let floor = final_floor.unwrap_or_else(|| self.hub.floor());
 
         if skip.0 > applied {
             return Err(FeedError::Ahead {
@@ -143,18 +155,23 @@ impl Feeds {
 
         // Reading may begin before the mark, to find the absences that still waited there.
         let cursor = before(self.first_absence(&request, skip)).min(before(skip));
+        let may_reach_back = request.from.is_some() && !request.offline_after.is_zero();
+        if final_floor.is_none() && (cursor < floor || may_reach_back) {
+            return Err(FeedError::Unavailable(BACKFILLING.to_owned()));
+        }
         if cursor < floor {
             return Err(FeedError::Compacted { oldest: floor });
         }
 
         let reader = FeedReader {
             feeds: Arc::clone(self),
-            includes_marks: includes_marks && !request.offline_after.is_zero(),
+            includes_marks: takeover.is_none() && !request.offline_after.is_zero(),
             absences: Absences::new(request.offline_after),
-            app_start: self.hub.start_of(request.app()),
+            app_start: self.hub.start_of(request.app()).max(floor),
             request,
             cursor,
             skip,
+            takeover,
             position,
             restarts,
             changes: VecDeque::new(),
@@ -422,14 +439,23 @@ impl FeedReader {
         }
 
         match line.kind {
-            event_json::ONLINE => self.absences.end(user),
+            event_json::ONLINE => self.absences.end(user, place.revision),
             event_json::OFFLINE => {
-                let may_be_known = place < self.begins() && self.request.settled.is_none();
+                let hidden_until = self.hidden_until(place);
                 self.absences
-                    .begin(place, Arc::clone(user), at_ms, may_be_known);
+                    .begin(place, Arc::clone(user), at_ms, hidden_until);
                 true
             }
             _ => false,
+        }
+    }
+
+    /// Last revision in which a return hides the absence at this place.
+    fn hidden_until(&self, place: FeedPlace) -> Revision {
+        match self.takeover {
+            Some(takeover) if place < takeover.settled => takeover.revision,
+            _ if place < self.begins() && self.request.settled.is_none() => 0,
+            _ => Revision::MAX,
         }
     }
 

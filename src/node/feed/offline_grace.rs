@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 #[cfg(test)]
 use super::tests::wall_ms;
-use switchboard_directory::FeedPlace;
+use switchboard_directory::{FeedPlace, Revision};
 #[cfg(not(test))]
 use switchboard_runtime::clock::wall_ms;
 use switchboard_runtime::random::Hashing;
@@ -38,8 +38,8 @@ pub(super) struct Absence {
     pub(super) user: Arc<str>,
     /// Time at which the user left, by the wall clock of the log.
     pub(super) at_ms: u64,
-    /// Whether the reader may know of the absence already. In that case, a return must be reported.
-    may_be_known: bool,
+    /// Last revision in which a return is not reported. Later, the reader may know of the absence.
+    hidden_until: Revision,
     due: Instant,
 }
 
@@ -63,7 +63,7 @@ impl Absences {
         place: FeedPlace,
         user: Arc<str>,
         at_ms: u64,
-        may_be_known: bool,
+        hidden_until: Revision,
     ) {
         let passed = Duration::from_millis(wall_ms().saturating_sub(at_ms));
         let due = Instant::now() + self.grace.saturating_sub(passed);
@@ -74,19 +74,19 @@ impl Absences {
             Absence {
                 user,
                 at_ms,
-                may_be_known,
+                hidden_until,
                 due,
             },
         );
     }
 
     /// Ends the absence of a user. Returns whether the return need not be reported.
-    pub(super) fn end(&mut self, user: &str) -> bool {
+    pub(super) fn end(&mut self, user: &str, revision: Revision) -> bool {
         let absence = self
             .places
             .remove(user)
             .and_then(|place| self.waiting.remove(&place));
-        absence.is_some_and(|absence| !absence.may_be_known)
+        absence.is_some_and(|absence| revision <= absence.hidden_until)
     }
 
     /// Takes the first absence, if it outlasted the grace before a change at `at_ms`.
@@ -141,12 +141,12 @@ mod tests {
     async fn who_is_back_in_time_was_never_away() {
         let mut absences = Absences::new(GRACE);
         let now_ms = wall_ms();
-        absences.begin(place(1), "ann".into(), now_ms, false);
-        absences.begin(place(2), "bob".into(), now_ms, false);
-        absences.begin(place(3), "cat".into(), now_ms, true);
-        assert!(absences.end("ann") && !absences.end("ann") && !absences.end("dan"));
+        absences.begin(place(1), "ann".into(), now_ms, Revision::MAX);
+        absences.begin(place(2), "bob".into(), now_ms, Revision::MAX);
+        absences.begin(place(3), "cat".into(), now_ms, 3);
+        assert!(absences.end("ann", 4) && !absences.end("ann", 4) && !absences.end("dan", 4));
         assert!(
-            !absences.end("cat"),
+            !absences.end("cat", 4),
             "the reader may believe that cat is away"
         );
         assert_eq!((absences.first(), absences.over()), (Some(place(2)), None));
@@ -159,7 +159,7 @@ mod tests {
             Some((place(2), "bob".into()))
         );
         assert_eq!((absences.first(), absences.due()), (None, None));
-        assert!(!absences.end("bob"), "that was told");
+        assert!(!absences.end("bob", 4), "that was told");
     }
 
     #[tokio::test(start_paused = true)]
@@ -172,7 +172,7 @@ mod tests {
                 place(revision),
                 format!("u-{revision}").into(),
                 now_ms,
-                false,
+                Revision::MAX,
             );
         }
         assert_eq!(

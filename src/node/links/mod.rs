@@ -26,7 +26,7 @@ use switchboard_store::embedded;
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term, WatchFrame};
 use switchboard_wire::request::{DirectoryRequest, RequestFrame};
-use switchboard_wire::versions::STORED_MESSAGES;
+use switchboard_wire::versions::{SEGMENTS, STORED_MESSAGES};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -34,6 +34,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::backfill::link::SegmentServer;
 use crate::leases::crash_detection::{LinkSessions, Suspects};
 use crate::requests::{Requests, StartedRequest, loading};
 use relay::{Relay, RelayRequest};
@@ -71,6 +72,7 @@ pub(super) struct PeerListener {
     pub(super) identity: Arc<Identity>,
     pub(super) requests: Requests,
     pub(super) watches: Watches,
+    pub(super) segments: SegmentServer,
     pub(super) suspects: Suspects,
     pub(super) relay: Relay,
     pub(super) store: Arc<embedded::Host>,
@@ -241,6 +243,7 @@ impl PeerListener {
                 })
                 .await
             }
+            Purpose::Identify if version >= SEGMENTS => self.segments.serve(reader, writer).await,
             // The answer to the hello was all that the caller wanted.
             Purpose::Identify => Ok(()),
             Purpose::Ask if version >= STORED_MESSAGES => {

@@ -420,7 +420,8 @@ impl Watcher<'_> {
 
     /// Sends some of the retained changes after the cursor, up to `until`.
     async fn send_retained(&mut self, until: Revision) -> io::Result<()> {
-        let mut changes = match self.watches.hub.after(self.cursor, CHANGES_PER_READ) {
+        let hub = &self.watches.hub;
+        let mut changes = match hub.for_replicas_after(self.cursor, CHANGES_PER_READ) {
             Ok(changes) => changes,
             Err(CompactedError { floor }) => {
                 let why = "the watcher needs changes that are no longer retained";

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use super::apply_rate::ApplyRate;
 use super::url_cipher::UrlCipher;
 use crate::changes::closed_connections::RetainedSessionEnd;
+use crate::changes::files::SegmentFiles;
 use crate::changes::hub::WatchHub;
 use crate::ends::Ends;
 use crate::ends::servers::EndCandidates;
@@ -56,6 +57,8 @@ pub(crate) struct ReplicatedDirectory {
     member_rules: ArcSwap<MemberRules>,
     awaited: RevisionWaiters,
     hub: Arc<WatchHub>,
+    /// Files for the changes of the hub; `None` for a state that is only inspected.
+    files: Option<Arc<SegmentFiles>>,
     metrics: OpMetrics,
     departed: FormerConnections,
     pub(crate) ends: Ends,
@@ -119,6 +122,7 @@ impl ReplicatedDirectory {
             member_rules: ArcSwap::default(),
             awaited: RevisionWaiters::default(),
             hub,
+            files: None,
             metrics: OpMetrics::new(process),
             departed: FormerConnections::default(),
             ends: Ends::new(process),
@@ -131,6 +135,14 @@ impl ReplicatedDirectory {
             departure: watch::Sender::default(),
             access_changed: watch::Sender::default(),
             urls,
+        }
+    }
+
+    /// Stores the retained changes in these files before each snapshot.
+    pub(crate) fn with_files(self, files: Arc<SegmentFiles>) -> Self {
+        Self {
+            files: Some(files),
+            ..self
         }
     }
 
@@ -479,7 +491,10 @@ impl StateMachine for ReplicatedDirectory {
 
     fn freeze(&self) -> Box<dyn FrozenState> {
         self.replay_cost.store(0, Ordering::Relaxed);
-        Box::new(FrozenDirectory(self.frozen()))
+        Box::new(FrozenDirectory {
+            directory: self.frozen(),
+            files: self.files.clone(),
+        })
     }
 
     fn restore(&self, index: Revision, from: &mut dyn io::Read) -> io::Result<()> {
@@ -513,10 +528,28 @@ impl StateMachine for ReplicatedDirectory {
 }
 
 /// Copy of the state, to write to a snapshot.
-pub(crate) struct FrozenDirectory(pub(crate) Directory);
+pub(crate) struct FrozenDirectory {
+    directory: Directory,
+    files: Option<Arc<SegmentFiles>>,
+}
+
+impl From<Directory> for FrozenDirectory {
+    fn from(directory: Directory) -> Self {
+        Self {
+            directory,
+            files: None,
+        }
+    }
+}
 
 impl FrozenState for FrozenDirectory {
     fn write_to(&self, to: &mut dyn io::Write) -> io::Result<()> {
-        self.0.write_to(to)
+        self.directory.write_to(to)
+    }
+
+    fn save_history(&self, cluster_id: u64, room: u64) {
+        if let Some(files) = &self.files {
+            files.save(cluster_id, self.directory.revision(), room);
+        }
     }
 }

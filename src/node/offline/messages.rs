@@ -113,7 +113,7 @@ pub(crate) fn prepare_start(
 
     let machine = new_state_machine(process);
     raft::revise_seed(data_dir, &machine, || {
-        FrozenDirectory(machine.frozen().with_store_at(id))
+        FrozenDirectory::from(machine.frozen().with_store_at(id))
     })
 }
 

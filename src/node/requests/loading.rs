@@ -41,24 +41,31 @@ impl Requests {
 
     /// Loading members: this node by its own knowledge, and the others by that of the leader.
     pub(super) async fn loading_with_leader_view(&self) -> Answer {
-        if let Ok(answer) = self.loading_members() {
-            return answer;
+        let mut of_leader = self.loading_members();
+        if of_leader.is_err() {
+            let asked = self
+                .others
+                .ask(DirectoryRequest::LoadingMembers, MEMBERS_TIMEOUT);
+            of_leader = asked.await;
         }
-
-        let asked = self
-            .others
-            .ask(DirectoryRequest::LoadingMembers, MEMBERS_TIMEOUT);
-        let mut loading = match asked.await {
+        let mut loading = match of_leader {
             Ok(Answer::Loading(members)) => members,
             _ => Vec::new(),
         };
 
         let own = self.raft.status().id;
         loading.retain(|id| *id != own);
-        if self.raft.loading().is_some() {
+        if self.raft.loading().is_some() || self.is_backfilling().await {
             loading.push(own);
             loading.sort_unstable();
         }
         Answer::Loading(loading)
+    }
+
+    /// Whether this node loads its retained events. Without a leader it only waits for one.
+    async fn is_backfilling(&self) -> bool {
+        self.hub.awaits_backfill()
+            && self.raft.status().leader.is_some()
+            && !self.raft.has_silent_leader().await
     }
 }

@@ -7,8 +7,9 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use switchboard_api::{FeedError, FeedRequest};
 use switchboard_directory::{FeedPlace, Revision, Webhook};
+use switchboard_runtime::clock;
 
-use crate::feed::{FeedEntry, Feeds};
+use crate::feed::{FeedEntry, Feeds, Takeover};
 
 /// Pause before a feed is opened again. A feed ends when this node can't go on, perhaps because it
 /// no longer leads.
@@ -18,6 +19,10 @@ const REOPEN_AFTER: Duration = Duration::from_millis(200);
 pub(super) struct Source {
     feeds: Arc<Feeds>,
     wanted: FeedRequest,
+    /// Revision at which the webhook was registered.
+    id: Revision,
+    /// Progress of the former leader; `None` before the first read.
+    takeover: Option<Takeover>,
     /// Place before which everything was read.
     read: FeedPlace,
     /// Place of the first offline user for whom the receiver's grace is not over.
@@ -38,6 +43,7 @@ pub(super) enum SourceItem {
 impl Source {
     pub(super) fn new(
         feeds: Arc<Feeds>,
+        id: Revision,
         webhook: &Webhook,
         offline_after: Duration,
         from: FeedPlace,
@@ -56,6 +62,8 @@ impl Source {
         Self {
             feeds,
             wanted,
+            id,
+            takeover: None,
             read: from,
             first_waiting: None,
             feed: None,
@@ -76,6 +84,7 @@ impl Source {
                     self.first_waiting = entry.first_waiting;
                     return entry
                         .place
+                        .filter(|place| self.takeover.is_none_or(|from| *place >= from.settled))
                         .map_or(SourceItem::Nothing, |place| SourceItem::Line(place, entry));
                 }
 
@@ -83,27 +92,53 @@ impl Source {
                 tokio::time::sleep(REOPEN_AFTER).await;
             }
 
-            let from = self.read.mark();
             // The log may have recorded a place that the hub reaches a moment later.
-            self.feeds.hub.reached(from.0).await;
+            self.feeds.hub.reached(self.read.mark().0).await;
+            self.feeds.hub.backfilled().await;
+            let takeover = match self.takeover {
+                Some(takeover) => takeover,
+                None => self.take_over(),
+            };
 
             let request = FeedRequest {
-                from: Some(from),
+                from: Some(self.read.mark()),
                 settled: Some(self.settled().mark()),
                 ..self.wanted.clone()
             };
-            match self.feeds.follow(request) {
+            match self.feeds.follow(request, takeover) {
                 Ok(feed) => self.feed = Some(feed),
                 Err(FeedError::Compacted { oldest }) => {
-                    self.read = self.read.max(FeedPlace::after((oldest, None)));
-                    self.first_waiting = None;
-                    return SourceItem::Compacted(oldest);
+                    // The absences that are still retained go on waiting.
+                    let retained = FeedPlace::after((oldest, None));
+                    self.read = self.read.max(retained);
+                    self.first_waiting = self.first_waiting.map(|first| first.max(retained));
+                    if retained > takeover.settled {
+                        return SourceItem::Compacted(oldest);
+                    }
                 }
                 Err(FeedError::Ahead { .. } | FeedError::Unavailable(_)) => {
                     tokio::time::sleep(REOPEN_AFTER).await
                 }
             }
         }
+    }
+
+    /// Takes over from the former leader. The source goes back by one grace period, because a user
+    /// who left then may have returned after the recorded place, which must stay hidden.
+    fn take_over(&mut self) -> Takeover {
+        let hub = &self.feeds.hub;
+        let takeover = Takeover {
+            settled: self.read,
+            revision: hub.follow().borrow().applied,
+        };
+        self.takeover = Some(takeover);
+
+        let grace_ms = clock::millis(self.wanted.offline_after);
+        if grace_ms > 0 {
+            let since = hub.since(self.read.revision, grace_ms).max(self.id);
+            self.read = self.read.min(FeedPlace::after((since, None)));
+        }
+        takeover
     }
 
     /// Closes the feed, and so frees what it holds, while nothing is read.

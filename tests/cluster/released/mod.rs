@@ -5,6 +5,7 @@
 
 mod archive;
 mod command_line;
+mod events;
 mod messages;
 mod requests;
 pub mod rolling;

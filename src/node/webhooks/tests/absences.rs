@@ -66,6 +66,7 @@ async fn what_is_recorded_never_passes_an_absence_that_waits() {
     };
     let mut source = Source::new(
         node.feeds(),
+        epoch,
         &webhook,
         GRACE,
         FeedPlace {

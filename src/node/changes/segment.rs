@@ -1,0 +1,114 @@
+//! Segment: all changes of a range of revisions, as a node stores them and sends them to another.
+//!
+//! ```text
+//! "SWBEVTS" format(1)    8 bytes
+//! crc32(u32 LE)          of all that follows
+//! length(u32 LE)         of the record
+//! bytes                  a `SegmentRecord` in postcard, as one LZ4 block
+//! ```
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use switchboard_directory::Revision;
+
+use super::change::{Change, ChangeRecord};
+use super::compression::decompress;
+
+const MAGIC: &[u8; 7] = b"SWBEVTS";
+const FORMAT: u8 = 1;
+
+/// All changes after the revision `after`, up to and including `until`.
+#[derive(Debug, Clone)]
+pub(crate) struct Segment {
+    pub(crate) after: Revision,
+    pub(crate) until: Revision,
+    /// Revisions up to which the changes under the id of an app belong to a removed app.
+    pub(crate) app_starts: BTreeMap<Arc<str>, Revision>,
+    /// Changes, in order.
+    pub(crate) changes: Vec<Arc<Change>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SegmentRecord {
+    after: Revision,
+    until: Revision,
+    app_starts: BTreeMap<Arc<str>, Revision>,
+    changes: Vec<ChangeRecord>,
+}
+
+impl Segment {
+    /// Encodes the segment. Blocks, because it may have to list the connections of a session.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let record = SegmentRecord {
+            after: self.after,
+            until: self.until,
+            app_starts: self.app_starts.clone(),
+            changes: self.changes.iter().map(|change| change.record()).collect(),
+        };
+        seal(&postcard::to_allocvec(&record).expect("a segment has a binary form"))
+    }
+
+    /// Decodes and checks a segment that has the revision `until`, and cuts later changes off.
+    ///
+    /// # Errors
+    /// `InvalidData` with the reason.
+    pub(crate) fn decode(bytes: &[u8], until: Revision) -> io::Result<Self> {
+        let record: SegmentRecord = postcard::from_bytes(&unseal(bytes)?).map_err(invalid)?;
+        if until <= record.after || until > record.until {
+            return Err(invalid(format!("it lacks the revision {until}")));
+        }
+
+        let mut changes = Vec::with_capacity(record.changes.len());
+        let mut previous = record.after;
+        for stored in record.changes {
+            let change = Change::from_record(stored)
+                .filter(|change| change.revision > previous)
+                .ok_or_else(|| invalid(format!("the change after {previous} is invalid")))?;
+            if change.revision > until {
+                break;
+            }
+
+            previous = change.revision;
+            changes.push(Arc::new(change));
+        }
+
+        Ok(Self {
+            after: record.after,
+            until,
+            app_starts: record.app_starts,
+            changes,
+        })
+    }
+}
+
+/// Compresses a record, and puts the head before it.
+pub(super) fn seal(record: &[u8]) -> Vec<u8> {
+    let compressed = lz4_flex::compress_prepend_size(record);
+    let checksum = crc32fast::hash(&compressed).to_le_bytes();
+    [&MAGIC[..], &[FORMAT], &checksum, &compressed].concat()
+}
+
+/// Checks the head, and returns the record behind it.
+pub(super) fn unseal(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let body = match bytes.strip_prefix(MAGIC) {
+        Some([FORMAT, body @ ..]) => body,
+        Some([format, ..]) => {
+            return Err(invalid(format!(
+                "it has format {format}, and this release reads {FORMAT}"
+            )));
+        }
+        _ => return Err(invalid("it is no file of events")),
+    };
+
+    body.split_first_chunk()
+        .filter(|(checksum, rest)| u32::from_le_bytes(**checksum) == crc32fast::hash(rest))
+        .and_then(|(_, compressed)| decompress(compressed))
+        .ok_or_else(|| invalid("it is damaged"))
+}
+
+fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
