@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_directory::{Epoch, Revision, Session};
 use switchboard_wire::delivery::{
     Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryResult, Message, Payload, Recipients,
@@ -24,8 +25,10 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 /// Receivers of one push.
 #[derive(Debug, Default)]
 struct Receivers {
-    /// Each session, with the place of the push in its part of the batch.
-    places: Batch<(Epoch, usize)>,
+    /// Number of the processes whose results are awaited.
+    open: usize,
+    /// Results of the others.
+    totals: BroadcastTotals,
     /// Whether the sender has one of the topics itself.
     has_sender: bool,
     /// Whether the view lacks a topic for which no fallback stands in. Nobody gets such a push.
@@ -50,42 +53,73 @@ struct Share {
 }
 
 impl<V: View, L: Local> Router<V, L> {
-    /// Sends pushes to processes in order, with one result for each request.
+    /// Sends pushes to processes in order. `report` gets each result with the position of its
+    /// request, without a wait for the receivers of other pushes.
     pub(super) async fn push_to_processes(
         &self,
         requests: &[PushRequest],
         context: BatchContext<'_>,
         is_stale: bool,
-    ) -> Batch<PushResult> {
-        let Resolution {
-            revision,
-            mut batches,
-            receivers,
-        } = self.resolve_processes(requests, is_stale).await;
-        self.send_all(&mut batches, context).await;
-
-        let conclude = |receivers: Receivers| {
-            if receivers.has_sender || !receivers.places.is_empty() {
-                let totals = BroadcastTotals {
-                    excepted: receivers.has_sender.into(),
-                    ..totals_of(&receivers.places, &batches)
-                };
-                Ok(PushReport {
-                    revision,
-                    totals: Some(Box::new(totals)),
-                    ..PushReport::default()
-                })
-            } else if is_stale || receivers.is_unknown {
-                Err(PushRefused::Unavailable(self.view.obstacle()))
-            } else {
-                Err(PushRefused::Offline {
-                    as_of: revision,
-                    queued: 0,
-                    is_stale,
-                })
-            }
+        mut report: impl FnMut(Batch<(usize, PushResult)>),
+    ) {
+        let resolving = self.resolve_processes(requests, is_stale);
+        let Ok(mut found) = context.deadline.limit(resolving).await else {
+            let timeout = |position| (position, Err(PushRefused::Timeout));
+            return report((0..requests.len()).map(timeout).collect());
         };
-        receivers.into_iter().map(conclude).collect()
+
+        context.join_lines(&mut found.batches);
+        let send = |mut batch| async move {
+            self.send(&mut batch, context).await;
+            batch
+        };
+        let mut sends: FuturesUnordered<_> = found.batches.into_iter().map(send).collect();
+
+        let mut positions: Batch<_> = (0..requests.len()).collect();
+        loop {
+            positions.retain(|position| found.receivers[*position].open == 0);
+            let conclude = |position: usize| {
+                let receivers = std::mem::take(&mut found.receivers[position]);
+                (
+                    position,
+                    self.result_of(receivers, found.revision, is_stale),
+                )
+            };
+            if !positions.is_empty() {
+                report(positions.into_iter().map(conclude).collect());
+            }
+
+            let Some(batch) = sends.next().await else {
+                return;
+            };
+            for (position, result) in batch.positions.iter().zip(&batch.results) {
+                found.receivers[*position].count(&batch, result);
+            }
+            positions = batch.positions;
+        }
+    }
+
+    fn result_of(&self, receivers: Receivers, revision: Revision, is_stale: bool) -> PushResult {
+        let mut totals = receivers.totals;
+        totals.excepted = receivers.has_sender.into();
+        totals.sessions.sort_unstable();
+        totals.unanswered.sort();
+
+        if totals.delivered + totals.failed + totals.excepted > 0 {
+            Ok(PushReport {
+                revision,
+                totals: Some(Box::new(totals)),
+                ..PushReport::default()
+            })
+        } else if is_stale || receivers.is_unknown {
+            Err(PushRefused::Unavailable(self.view.obstacle()))
+        } else {
+            Err(PushRefused::Offline {
+                as_of: revision,
+                queued: 0,
+                is_stale,
+            })
+        }
     }
 
     async fn resolve_processes(&self, requests: &[PushRequest], is_stale: bool) -> Resolution {
@@ -156,9 +190,10 @@ impl Resolution {
                 filter = filter_of(indexes.iter().map(|at| &processes.topics[*at]));
             }
 
-            let deliveries = &mut GatewayBatch::of(&mut self.batches, epoch, &session).deliveries;
-            receivers.places.push((epoch, deliveries.len()));
-            deliveries.push(Delivery {
+            let batch = GatewayBatch::of(&mut self.batches, epoch, &session);
+            receivers.open += 1;
+            batch.positions.push(self.receivers.len());
+            batch.deliveries.push(Delivery {
                 message,
                 to: Recipients::Broadcast(filter),
                 resolved: self.revision,
@@ -259,16 +294,16 @@ fn filter_of<'a>(topics: impl Iterator<Item = &'a Arc<str>>) -> Arc<BroadcastFil
     })
 }
 
-/// Totals of one push. A process without a listener is not among its `sessions`.
-fn totals_of(places: &[(Epoch, usize)], batches: &[GatewayBatch]) -> BroadcastTotals {
-    let mut sum = BroadcastTotals::default();
-    for (epoch, place) in places {
-        let batch = &batches[batches.partition_point(|batch| batch.epoch < *epoch)];
-        let DeliveryResult { totals, .. } = &batch.results[*place];
-        match totals.as_deref() {
+impl Receivers {
+    /// Adds the result of one process. A process without a listener is not among the `sessions`.
+    fn count(&mut self, batch: &GatewayBatch, result: &DeliveryResult) {
+        self.open -= 1;
+
+        let sum = &mut self.totals;
+        match result.totals.as_deref() {
             Some(BroadcastTotals { delivered: 0, .. }) => {
                 sum.failed += 1;
-                continue;
+                return;
             }
             Some(_) => sum.delivered += 1,
             None => {
@@ -276,9 +311,6 @@ fn totals_of(places: &[(Epoch, usize)], batches: &[GatewayBatch]) -> BroadcastTo
                 sum.unanswered.push(Arc::clone(&batch.session.gateway));
             }
         }
-        sum.sessions.push(*epoch);
+        sum.sessions.push(batch.epoch);
     }
-
-    sum.unanswered.sort();
-    sum
 }

@@ -17,6 +17,7 @@ use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryResult};
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
+use switchboard_wire::peer::MissedPushes;
 use switchboard_wire::trace::Trace;
 
 use crate::call_links::CallLinks;
@@ -161,6 +162,19 @@ impl<'a> BatchContext<'a> {
         }
     }
 
+    /// Gives each part its place in its line, and lets the next run start. No await lies between
+    /// the parts, so no later run gets ahead in any line.
+    pub(super) fn join_lines(self, batches: &mut [GatewayBatch]) {
+        let Some(run) = self.run else {
+            return;
+        };
+
+        for batch in batches {
+            batch.place = Some(run.join_line(batch.epoch, &batch.deliveries));
+        }
+        run.let_next_start();
+    }
+
     /// Whether the order allows an attempt at a connection, or with `None` a broadcast.
     pub(super) fn may_reach(self, receiver: Option<ConnectionId>) -> bool {
         self.run.is_none_or(|run| run.may_reach(receiver))
@@ -230,6 +244,11 @@ impl<V: View, L: Local> Router<V, L> {
         &*self.store
     }
 
+    /// Has a custom gateway told of pushes that their sender has given up.
+    pub fn tell_missed(&self, epoch: Epoch, missed: MissedPushes) {
+        self.notices.add_reported(epoch, missed);
+    }
+
     /// Pushes messages, with one result for each request. Messages for the same connection arrive
     /// there in this order. Returns when every target has answered, or its message has timed out.
     pub async fn push(&self, requests: &[PushRequest]) -> Batch<PushResult> {
@@ -274,8 +293,14 @@ impl<V: View, L: Local> Router<V, L> {
         let mut results = match requests.first().map(|request| &request.target) {
             None => Batch::new(),
             Some(target) if target.is_for_processes() => {
-                let pushes = self.push_to_processes(requests, context, is_stale);
-                in_time(context, count, pushes).await
+                let mut results: Batch<_> = smallvec![Err(PushRefused::Timeout); count];
+                let collect = |finished: Batch<_>| {
+                    for (position, result) in finished {
+                        results[position] = result;
+                    }
+                };
+                Box::pin(self.push_to_processes(requests, context, is_stale, collect)).await;
+                results
             }
             Some(target) if target.is_broadcast() => {
                 in_time(context, count, self.broadcast(requests, context)).await

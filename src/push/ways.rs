@@ -66,13 +66,7 @@ pub(super) fn probe(nobody: Batch<ConnectionId>, place: Option<&Place>) -> [Deli
 impl<V: View, L: Local> Router<V, L> {
     /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
     pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], context: BatchContext<'_>) {
-        if let Some(run) = context.run {
-            // All places are taken before the first await, so no later run gets ahead in any line.
-            for batch in &mut *batches {
-                batch.place = Some(run.join_line(batch.epoch, &batch.deliveries));
-            }
-            run.let_next_start();
-        }
+        context.join_lines(batches);
 
         if let [batch] = batches {
             self.send(batch, context).await;
@@ -93,7 +87,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends a gateway its part, and waits for all results.
-    async fn send(&self, batch: &mut GatewayBatch, context: BatchContext<'_>) {
+    pub(super) async fn send(&self, batch: &mut GatewayBatch, context: BatchContext<'_>) {
         let place = batch.place.take();
         let dispatch = Dispatch {
             trace: context.trace,

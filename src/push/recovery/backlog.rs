@@ -265,6 +265,24 @@ impl MissedNotices {
         self.enter(epoch, way, missed, failure);
     }
 
+    /// Has a custom gateway notified of pushes that never reached the cluster.
+    pub(crate) fn add_reported(&self, epoch: Epoch, missed: MissedPushes) {
+        let Some(session) = self.backlogs.view.session(epoch).value else {
+            return;
+        };
+        let way = match &session.addresses.deliver_url {
+            _ if session.attachment.is_some() => Way::Stream,
+            Some(url) => Way::Url(Arc::clone(url)),
+            None => return,
+        };
+
+        let receivers = Receivers {
+            missed,
+            ..Receivers::default()
+        };
+        self.enter(epoch, way, receivers, Failure::Unreachable);
+    }
+
     /// Records a message that waits in the stream of this attachment.
     pub(crate) fn add_late(&self, stream: AttachmentId, push: &Delivery) {
         self.count(push);

@@ -146,7 +146,12 @@ impl<V: View, L: Local> Router<V, L> {
             }
         };
 
-        if burst.runs.len() == 1 {
+        if burst.requests[0].target.is_for_processes() {
+            let context = BatchContext::of(&burst.requests, Some(&first));
+            let report =
+                |results: Batch<_>| on_results(results.into_iter().map(finished).collect());
+            Box::pin(self.push_to_processes(&burst.requests, context, is_stale, report)).await;
+        } else if burst.runs.len() == 1 {
             let context = BatchContext::of(&burst.requests, Some(&first));
             let results = self.route(&burst.requests, context, is_stale).await;
             on_results(results.into_iter().enumerate().map(finished).collect());
