@@ -21,9 +21,11 @@ use switchboard_push::{
 };
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, OfflineCauses, SnapshotTaken, StateHash};
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
+
+use crate::open_batches::OpenBatches;
 
 /// Operations that the HTTP API needs. Directory nodes and gateways implement them.
 pub trait Backend: Send + Sync + 'static {
@@ -106,6 +108,12 @@ pub trait Backend: Send + Sync + 'static {
         sequence: &'a Sequence,
         on_results: &'a OnResults<'a>,
     ) -> BoxFuture<'a, ()>;
+
+    /// Batches that their senders continue.
+    fn open_batches(&self) -> &OpenBatches;
+
+    /// Has a custom gateway told of missed pushes. Does nothing for any other session.
+    fn tell_missed(&self, epoch: Epoch, missed: MissedPushes);
 
     /// Calls one client, and waits for its answer. Dropping the future gives the call up.
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult>;

@@ -28,6 +28,7 @@ pub(crate) const GROUPS: &[Group] = &[
             push::batch::ROUTES,
             push::users::ROUTES,
             push::targets::ROUTES,
+            push::missed::ROUTES,
         ],
     },
     Group {

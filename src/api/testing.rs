@@ -79,6 +79,7 @@ pub(super) struct TestBackend {
     /// All pushes.
     pub(super) pushed: Mutex<Vec<PushRequest>>,
     tally: switchboard_push::PushTally,
+    open_batches: crate::OpenBatches,
     /// All requests to gateways.
     pub(super) asked: Mutex<Vec<(String, GatewayAsk)>>,
     /// All requests for feeds.
@@ -126,6 +127,7 @@ impl TestBackend {
             overrides: Mutex::default(),
             pushed: Mutex::default(),
             tally: switchboard_push::PushTally::default(),
+            open_batches: crate::OpenBatches::default(),
             asked: Mutex::default(),
             feeds: Mutex::default(),
             lines: Mutex::default(),
@@ -795,6 +797,12 @@ impl Backend for TestBackend {
     ) -> BoxFuture<'a, ()> {
         unreachable!("this back end has neither streams nor clients")
     }
+
+    fn open_batches(&self) -> &crate::OpenBatches {
+        &self.open_batches
+    }
+
+    fn tell_missed(&self, _: Epoch, _: switchboard_wire::peer::MissedPushes) {}
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
         Box::pin(async move {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
-use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History};
+use switchboard_api::{
+    Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History, OpenBatches,
+};
 use switchboard_directory::{
     ApiKey, Apps, Epoch, KeyHash, MemberRules, Members, Revision, Session,
 };
@@ -20,7 +22,7 @@ use switchboard_push::{
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, cluster_id};
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -171,6 +173,14 @@ impl Backend for GatewayBackend {
             self.pushes()
                 .push_sequence(&self.router, sequence, on_results),
         )
+    }
+
+    fn open_batches(&self) -> &OpenBatches {
+        &self.peers.open_batches
+    }
+
+    fn tell_missed(&self, epoch: Epoch, missed: MissedPushes) {
+        self.router.tell_missed(epoch, missed);
     }
 
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult> {

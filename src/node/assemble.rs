@@ -563,6 +563,7 @@ impl Components {
             ),
             view,
             pushes: PushTally::default(),
+            open_batches: switchboard_api::OpenBatches::default(),
             readiness: self.readiness.clone(),
             queries,
             hashes,

@@ -10,6 +10,7 @@ use super::call::{Call, CallOutcome};
 use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
 use super::legacy::forms;
+use super::open_batch::{BatchProgress, Continuation};
 use super::recovery::{ClientState, Missed, ResumeOffer, TopicDecisions};
 use super::tagged::is_default;
 
@@ -141,6 +142,8 @@ pub enum GatewayAsk {
     Missed(MissedPushes),
     /// Lists the session streams of the gateway. Since version 15.
     Streams,
+    /// Adds pushes to an open batch of the gateway. Since version 16.
+    ContinueBatch(Continuation),
 }
 
 impl GatewayAsk {
@@ -157,6 +160,7 @@ impl GatewayAsk {
             Self::Call(_) | Self::CancelCall(_) => super::versions::CALLS,
             Self::Carried(..) | Self::Missed(_) => super::versions::SESSION_STREAMS,
             Self::Streams => super::versions::STREAM_REPORTS,
+            Self::ContinueBatch(_) => super::versions::OPEN_BATCHES,
             _ => 0,
         }
     }
@@ -315,6 +319,8 @@ pub enum GatewayAnswer {
     },
     /// To `Streams`.
     Streams(super::stream_report::CarrierReport),
+    /// To `ContinueBatch`. `None`: the batch can't go on.
+    BatchContinued(Option<BatchProgress>),
 }
 
 /// Subscriber of a topic.

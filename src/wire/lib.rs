@@ -53,6 +53,9 @@ pub mod lines;
 #[cfg(feature = "directory")]
 mod message_id;
 #[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod open_batch;
+#[cfg(feature = "directory")]
 pub mod peer;
 mod raw_value;
 mod receipt;

@@ -88,3 +88,6 @@ pub const MEMBER_RULES: u8 = 15;
 
 /// First version in which a node hands its retained changes to another node.
 pub const SEGMENTS: u8 = 16;
+
+/// First version in which a gateway continues its open batches for other processes.
+pub const OPEN_BATCHES: u8 = 16;

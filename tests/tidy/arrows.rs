@@ -206,7 +206,7 @@ pub(crate) const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
+pub(crate) const API_ARROWS: [(&str, &[&str]); 33] = [
     ("answer", &[]),
     ("metric_table", &[]),
     ("gauge_sets", &["metric_table"]),
@@ -218,7 +218,8 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
     ("rule", &[]),
     ("spelling", &[]),
     ("token_bucket", &[]),
-    ("backend", &["nodes"]),
+    ("open_batches", &[]),
+    ("backend", &["nodes", "open_batches"]),
     ("error", &["answer"]),
     ("limits", &["policy"]),
     (
@@ -248,7 +249,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
         "pusher",
         &["app_metrics", "backend", "webhook_sender", "telemetry"],
     ),
-    ("testing", &["backend"]),
+    ("testing", &["backend", "open_batches"]),
     (
         "extract",
         &[
@@ -300,6 +301,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 32] = [
             "marks",
             "middleware",
             "nodes",
+            "open_batches",
             "policy",
             "pusher",
             "route",

@@ -2,7 +2,10 @@
 
 pub(crate) mod answers;
 pub(crate) mod batch;
+mod batch_task;
 pub(crate) mod body;
+mod continuation;
+pub(crate) mod missed;
 mod result_lines;
 pub(crate) mod targets;
 pub(crate) mod users;

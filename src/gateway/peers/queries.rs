@@ -261,6 +261,9 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
                 .outages(&format!("gateway {}", context.settings.id)),
         ),
         GatewayAsk::Streams => GatewayAnswer::Streams(context.carrier.report()),
+        GatewayAsk::ContinueBatch(request) => {
+            GatewayAnswer::BatchContinued(context.open_batches.resume(request).await)
+        }
         GatewayAsk::Post(post) => {
             GatewayAnswer::Posted(context.mailboxes.post(post, &context.settings.clients))
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
-    Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest,
-    TopicsRequest, offline_causes,
+    Backend, Backup, Feed, FeedError, FeedRequest, History, OpenBatches, StateError,
+    StateHashRequest, TopicsRequest, offline_causes,
 };
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
@@ -25,7 +25,7 @@ use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -58,6 +58,7 @@ pub(crate) struct NodeBackend {
     pub(crate) nodes: NodeClients,
     pub(crate) router: Router<NodeView, NoSockets>,
     pub(crate) pushes: PushTally,
+    pub(crate) open_batches: OpenBatches,
     /// Queries to gateways.
     pub(crate) queries: QueryLinks,
     pub(crate) feeds: Arc<Feeds>,
@@ -211,6 +212,14 @@ impl Backend for NodeBackend {
             self.pushes
                 .push_sequence(&self.router, sequence, on_results),
         )
+    }
+
+    fn open_batches(&self) -> &OpenBatches {
+        &self.open_batches
+    }
+
+    fn tell_missed(&self, epoch: Epoch, missed: MissedPushes) {
+        self.router.tell_missed(epoch, missed);
     }
 
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult> {

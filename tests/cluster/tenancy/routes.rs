@@ -213,6 +213,8 @@ impl Visit<'_> {
             404,
         )
         .await;
+        self.send("POST /v1/push:missed", json!({ "all": true }), 204)
+            .await;
         self.send("GET /v1/sessions:stream", Value::Null, 400).await;
     }
 

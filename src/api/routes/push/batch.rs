@@ -10,6 +10,7 @@ use switchboard_wire::http::PushBatchAnswer;
 
 use super::answers::{self, CompletedPush, is_stale};
 use super::body::{PushAddress, PushBatch, PushBody, PushId, PushItem, key_of};
+use super::continuation::{self, Cursor, Items};
 use super::targets::{check_session, processes};
 use super::{IDEMPOTENCY, no_such_connection, result_lines, send};
 use crate::extract::body_budget::BodyShare;
@@ -26,7 +27,9 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Push, Reach::Request),
     description: "Each item has exactly one of `user`, `connection`, `topic` and `sessions_of`. The pushes to one \
                   connection arrive in order. With `independent` and `Accept: application/x-ndjson`, the \
-                  response has one line for each result, with its `index`, as soon as it is known.",
+                  response has one line for each result, with its `index`, as soon as it is known. With \
+                  `Switchboard-Batch: open`, the response to items with `sessions_of` waits for no stalled \
+                  process, and has a `cursor` for a `continuation`.",
     parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
     body: Some(Content::borrowing::<PushBatch<'_>>(
         r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#,
@@ -36,7 +39,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
         200,
         "Result or error of each push.",
     )],
-    failures: &[failure::TIMEOUT],
+    failures: &[failure::CONFLICT, failure::TIMEOUT],
     ..Route::new("POST", "/v1/push:batch", |request, api| {
         batch.call(request, api)
     })
@@ -54,12 +57,14 @@ async fn batch(
     let key = key_of(request.headers()).map(<[u8]>::to_vec);
     let trace = request::trace(&request);
     let takes_lines = sse::accepts(request.headers(), NDJSON);
+    let may_stay_open = continuation::is_asked_for(request.headers());
     let share = request.extensions().get::<BodyShare>().cloned();
 
     let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
     let BatchItems {
         items,
         is_independent,
+        cursor,
     } = items_of(body.parse()?, key.is_some(), &api)?;
 
     // Only independent pushes have this field, so it counts as unknown in `items`.
@@ -118,29 +123,53 @@ async fn batch(
         return Ok(Box::pin(result_lines::send(api, requests, checks, share)).await);
     }
 
-    let results = send(&api, "batch", &requests).await;
+    let items = Items {
+        tenant: &caller.tenant,
+        checks: &checks,
+        requests: &requests,
+    };
+    if let Some(cursor) = cursor {
+        return Box::pin(continuation::resume(&api, cursor, items)).await;
+    }
+    if may_stay_open && let Some(response) = Box::pin(continuation::begin(&api, items)).await {
+        return Ok(response);
+    }
+    Ok(send_whole(&api, &requests, checks, is_independent).await)
+}
+
+/// Sends the items that have passed their `checks`, and answers with all results.
+async fn send_whole(
+    api: &Api,
+    requests: &[PushRequest],
+    checks: Vec<Result<(), Error>>,
+    is_independent: bool,
+) -> Response {
+    let results = send(api, "batch", requests).await;
     let mut pushes = requests.iter().zip(&results);
     let item = |checked: Result<(), Error>| {
         checked?;
         let (request, result) = pushes.next().expect("every push has a result");
         CompletedPush::of(request, result)
     };
-    Ok(answers::batch(
+    answers::batch(
         checks.into_iter().map(item),
         is_independent,
         results.iter().any(is_stale),
-    ))
+    )
 }
 
 struct BatchItems<'a> {
     items: Vec<PushItem<'a>>,
     /// Whether each item has its own idempotency key, and counts against the rate limit.
     is_independent: bool,
+    /// Open batch that the items continue.
+    cursor: Option<Cursor>,
 }
 
 /// Selects the list of a batch, and checks its length.
 fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchItems<'a>, Error> {
-    let is_independent = batch.items.is_none();
+    let is_independent = batch.items.is_none() && batch.independent.is_some();
+    let mut cursor = None;
     let items = match (batch.items, batch.independent) {
         // Earlier releases ignore the second list.
         (Some(items), _) => items,
@@ -150,6 +179,10 @@ fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchI
             ));
         }
         (None, Some(items)) => items,
+        (None, None) if let Some(continuation) = batch.continuation => {
+            cursor = Some(Cursor::parse(&continuation.cursor)?);
+            continuation.items
+        }
         (None, None) => return Err(Error::bad_request("body: missing field `items`")),
     };
 
@@ -169,6 +202,7 @@ fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchI
     Ok(BatchItems {
         items,
         is_independent,
+        cursor,
     })
 }
 
