@@ -63,6 +63,8 @@ export function createAdapter(settings) {
     warnOfPrefix(settings.key, hub.internals.log.error);
     if (server.opts?.connectionStateRecovery) {
       hub.internals.log.error(new Error('connectionStateRecovery has no effect: this adapter restores no session'));
+      // With this option, Socket.IO turns each `socket.emit` into a broadcast.
+      server.opts = { ...server.opts, connectionStateRecovery: undefined };
     }
     return hub;
   }
