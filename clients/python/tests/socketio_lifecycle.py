@@ -64,9 +64,7 @@ class AsyncLifecycleTest(ManagerTest):
         rooms = {unique("t:room") for _ in range(10)}
         for room in rooms:
             await asyncio.gather(greet(apps[0], browsers[0], room), greet(apps[1], browsers[1], room))
-        await eventually(
-            lambda: {room for one in browsers for _, room in one.events} == rooms or any(app.missed for app in apps)
-        )
+        await eventually(lambda: {room for one in browsers for _, room in one.events} == rooms)
 
     async def test_a_local_emit_does_not_wait_for_a_join(self) -> None:
         wire = await self.relay()
