@@ -48,6 +48,10 @@ export class PushQueue {
     return this.#inFlight;
   }
 
+  get inFlightBytes() {
+    return this.#inFlightBytes;
+  }
+
   get isIdle() {
     return this.#length === 0 && this.#inFlight === 0;
   }

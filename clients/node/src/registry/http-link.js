@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { pause } from '../cluster.js';
 import { json } from '../encoding.js';
 import { SwitchboardError, isTransient } from '../errors.js';
+import { LostPushes, abortedError } from './lost-pushes.js';
 import { RETRY_MS, needsMemberRules } from './session.js';
 
 /**
@@ -19,6 +20,7 @@ export class HttpLink {
   #cluster;
   #service;
   #identity;
+  #losses;
   /** @type {Promise<void> | undefined} */
   #running;
   /** @type {Set<Promise<unknown>>} */
@@ -38,6 +40,7 @@ export class HttpLink {
     this.#cluster = cluster;
     this.#service = service;
     this.#identity = identity;
+    this.#losses = new LostPushes(cluster, log);
   }
 
   start() {
@@ -55,12 +58,16 @@ export class HttpLink {
    * @returns {Promise<PushResult>}
    */
   async push(target, push, options) {
+    options?.signal?.throwIfAborted();
     const result = pushWith(this.#service, target, push, options);
     this.#pushes.add(result);
 
     try {
-      return await result;
+      const settled = await result;
+      if ('error' in settled) this.#losses.add(target, settled.error);
+      return settled;
     } catch (error) {
+      if (options?.signal?.aborted) this.#losses.add(target, abortedError());
       throw error instanceof SwitchboardError ? this.#log.refusal(`push ${error.code}`, error) : error;
     } finally {
       this.#pushes.delete(result);
@@ -72,6 +79,7 @@ export class HttpLink {
     this.#session.onChange();
     await Promise.allSettled([this.#running, ...this.#pushes]);
     this.#service.close();
+    await this.#losses.close();
 
     // Without this request, the users would be online until the lease is over.
     const end = { method: 'DELETE', path: `/v1/sessions/${this.#session.id}`, body: json({ fenced: true }) };

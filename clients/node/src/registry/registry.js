@@ -422,6 +422,8 @@ export class Registry {
     try {
       checkPush(push, options, names, NAMES.ownPushOptions);
       if ('user' in target) target = { user: userName(target.user) };
+      // The notice of a loss needs the list later, when the application may have changed it.
+      if ('topics' in target && Array.isArray(target.topics)) target = { topics: [...target.topics] };
       if (!Object.values(target)[0]) throw new TypeError('a name is missing or empty');
 
       this.start();

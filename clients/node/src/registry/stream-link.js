@@ -99,7 +99,7 @@ export class StreamLink {
     this.#options = { headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
     this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
     this.#next = Math.floor(Math.random() * this.#targets.length);
-    this.#pushes = new StreamPushes(log);
+    this.#pushes = new StreamPushes(log, cluster);
 
     this.#handlers = {
       deliver: (body, signal) => dispatcher.deliver(body, signal),

@@ -1,12 +1,14 @@
 /** Pushes of a process on its session stream: in order, bounded, and again after a lost stream. */
 import { randomBytes } from 'node:crypto';
 import { DEADLINE_MS } from '../cluster.js';
-import { SwitchboardError, errorOf } from '../errors.js';
+import { SwitchboardError, errorOf, isTransient } from '../errors.js';
 import { PushQueue } from '../push-queue.js';
 import { copyOfBytes, errorResult, pushResult, pushTerms } from '../pushes.js';
+import { LostPushes, abortedError } from './lost-pushes.js';
 import { ENVELOPE_BYTES } from './session-stream.js';
 
 /**
+ * @import { Cluster } from '../cluster.js'
  * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
  * @import { Log } from './log.js'
  * @import { SessionStream } from './session-stream.js'
@@ -27,8 +29,13 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 /** Length of a text from which its bytes are counted. Only the carrier judges a shorter push. */
 const COUNTED_LENGTH = 4096;
 
+/** Status of a push whose receivers are late. The cluster tells them if it never arrives. */
+const LATE = 504;
+
 /**
  * @typedef {object} PendingPush
+ * @property {Target | undefined} target none if its sender reports a loss itself
+ * @property {SwitchboardError | undefined} failure reason why its caller waits no longer
  * @property {string} body JSON
  * @property {Buffer | undefined} payload
  * @property {number} payloadBytes size as the limit of the carrier counts it
@@ -56,6 +63,7 @@ export class EncodedPush {
 
 export class StreamPushes {
   #log;
+  #losses;
   /** Stream for further pushes. @type {SessionStream | undefined} */
   #stream;
   /** Stream that has the open pushes. @type {SessionStream | undefined} */
@@ -76,8 +84,12 @@ export class StreamPushes {
   #sweepAt = Infinity;
   #onIdle = () => {};
 
-  /** @param {Log} log */
-  constructor(log) {
+  /**
+   * @param {Log} log
+   * @param {Cluster} cluster
+   */
+  constructor(log, cluster) {
+    this.#losses = new LostPushes(cluster, log);
     this.#log = log;
   }
 
@@ -103,6 +115,8 @@ export class StreamPushes {
     return new Promise((resolve, reject) => {
       /** @type {PendingPush} */
       const pending = {
+        target: push instanceof EncodedPush ? undefined : /** @type {Target} */ (target),
+        failure: undefined,
         body,
         payload,
         payloadBytes,
@@ -165,6 +179,8 @@ export class StreamPushes {
 
     this.#expire(Infinity, 'the registry is closed');
     clearTimeout(this.#sweeper);
+    this.#changeStream(undefined);
+    await this.#losses.close();
   }
 
   /**
@@ -175,6 +191,7 @@ export class StreamPushes {
     const { resolve, reject } = pending;
     const abort = () => {
       if (!this.#settle(pending)) return;
+      pending.failure = abortedError();
       // The push still takes room in the queue, and may hold up a change of the stream.
       this.#sweepBy(0);
       reject(signal.reason);
@@ -196,7 +213,8 @@ export class StreamPushes {
     if (pending.bytes > QUEUE_MAX.bytes) return this.#refuse(pending, tooLarge(pending.bytes, QUEUE_MAX.bytes));
     if (!this.#queue.hasRoomFor(pending.bytes)) {
       const why = `the queue of pushes is full with ${this.#queue.length} pushes of ${this.#queue.bytes} bytes`;
-      return this.#giveUp(pending, this.#log.refusal('queue', new SwitchboardError('unavailable', why)));
+      this.#giveUp(pending, new SwitchboardError('unavailable', why));
+      return this.#reportLoss(pending);
     }
 
     this.#queue.push(pending);
@@ -234,15 +252,18 @@ export class StreamPushes {
     while (this.#queue.maySend(stream.hello.pushes_max, OPEN_BYTES_MAX)) {
       const pending = this.#queue.shift();
       if (!pending) return;
-      if (!pending.isSettled) this.#transmit(pending, stream);
+      if (pending.isSettled) this.#reportLoss(pending);
+      else this.#transmit(pending, stream);
     }
   }
 
   /** @param {SessionStream | undefined} stream */
   #changeStream(stream) {
     this.#carrying = stream;
-    for (const pending of this.#open) this.#queue.complete(pending);
-    this.#open = [];
+    for (const pending of this.#open.splice(0)) {
+      this.#queue.complete(pending);
+      this.#reportLoss(pending);
+    }
   }
 
   /**
@@ -269,13 +290,15 @@ export class StreamPushes {
     // The status 0 stands for a closed stream, whose pushes `lose` queues again.
     if (!status || stream !== this.#carrying) return;
 
-    const result = status < 300 ? pushResult(body, pending) : errorResult(errorOf(body, true, { status }), pending);
+    const error = status < 300 ? undefined : errorOf(body, true, { status });
+    const result = error ? errorResult(error, pending) : pushResult(body, pending);
     if (this.#open[0] === pending) this.#open.shift();
     else this.#open.splice(this.#open.indexOf(pending), 1);
     this.#queue.complete(pending);
 
     if (result.outcome === 'refused') this.#refuse(pending, result.error);
     else if (this.#settle(pending)) pending.resolve(result);
+    if (isTransient(error) && status !== LATE) this.#reportLoss(pending, error);
     this.#pump();
   }
 
@@ -302,7 +325,17 @@ export class StreamPushes {
       if (isDue(pending)) this.#giveUp(pending, new SwitchboardError('unavailable', why));
     }
 
+    const dropped = [...this.#queue].filter(({ isSettled }) => isSettled);
     this.#queue.retain(({ isSettled }) => !isSettled);
+    for (const pending of dropped) this.#reportLoss(pending);
+  }
+
+  /**
+   * Reports a failed push once no stream has it. Until then, a response may show that it arrived.
+   * @param {PendingPush} pending
+   */
+  #reportLoss({ target, failure }, cause = failure) {
+    if (target && cause) this.#losses.add(target, cause);
   }
 
   /**
@@ -310,6 +343,7 @@ export class StreamPushes {
    * @param {SwitchboardError} error `unavailable` or `unknown`
    */
   #giveUp(pending, error) {
+    pending.failure = error;
     if (this.#settle(pending)) pending.resolve(/** @type {PushResult} */ (errorResult(error, pending)));
   }
 

@@ -1,19 +1,17 @@
 /** Emitter for a process without sockets. It opens no session, and pushes by HTTP. */
-import { randomUUID } from 'node:crypto';
 import { Cluster } from '../cluster.js';
 import { NAMES } from '../options.js';
-import { itemResult } from '../pushes.js';
 import { Log } from '../registry/log.js';
 import { checkNames } from '../spelling.js';
 import { encode, listOf } from './messages.js';
+import { OpenBatch } from './open-batch.js';
 import { Outbox } from './outbox.js';
 import { warnOfPrefix } from './prefix.js';
-import { Routes, fieldsOf } from './routes.js';
+import { Routes } from './routes.js';
 
 /**
  * @import { ClusterSettings } from '../cluster.js'
  * @import { Message, Room } from './messages.js'
- * @import { OutgoingBatch, Result } from './outbox.js'
  */
 
 /** Events that Socket.IO keeps for itself. */
@@ -136,6 +134,7 @@ export class EmitterOperator {
     do await this.flush();
     while (!this.#sender.outbox.isIdle);
 
+    this.#sender.outbox.close();
     this.#sender.cluster.close();
   }
 
@@ -167,31 +166,10 @@ export class Emitter extends EmitterOperator {
     const log = new Log(onError);
     warnOfPrefix(key, log.error);
 
-    const send = post.bind(undefined, cluster);
-    const transport = { send, batchesMax: 100, bytesMax: 2 ** 20, overlaps: false, splits: false };
-    const outbox = new Outbox(transport, log.error, false);
+    /** @type {Outbox} */
+    const outbox = new Outbox(new OpenBatch(cluster, () => outbox.resume()), log.error, false);
     super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
   }
-}
-
-/**
- * @param {Cluster} cluster
- * @param {OutgoingBatch[]} batches
- * @param {(batch: OutgoingBatch, result: Result) => void} settle
- */
-async function post(cluster, batches, settle) {
-  const item = (/** @type {OutgoingBatch} */ { topics, content }) => `{${fieldsOf(topics)},"data":[${content}]}`;
-  const body = Buffer.from(`{"items":[${batches.map(item).join()}]}`);
-  const idempotencyKey = randomUUID();
-  const request = { method: 'POST', path: '/v1/push:batch', headers: { 'Idempotency-Key': idempotencyKey }, body };
-
-  /** @type {Result[]} */
-  const results = await cluster
-    .call({ ...request, changes: true, isPush: true })
-    .then(({ answer, lost }) => batches.map((_, index) => itemResult(answer.results[index], { idempotencyKey, lost })))
-    .catch((error) => batches.map(() => ({ outcome: 'refused', error })));
-
-  for (const [index, batch] of batches.entries()) settle(batch, /** @type {Result} */ (results[index]));
 }
 
 /** @param {unknown[]} values */

@@ -75,8 +75,7 @@ export class Hub {
 
     const send = this.#transmit.bind(this);
     const isUp = () => !this.isClosed && this.internals.session.isFullyGranted;
-    const transport = { send, isUp, batchesMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true, splits: true };
-    this.#outbox = new Outbox(transport, this.internals.log.error, true);
+    this.#outbox = new Outbox({ send, isUp, splits: true }, this.internals.log.error, true);
 
     const exchange = () => this.ask([BASE], this.#patterns('patterns'));
     this.#agreement = new Agreement(this.routes, { exchange, isGone: (session) => this.#isGone(session) });
@@ -322,7 +321,10 @@ export class Hub {
 
   /** @param {string} session */
   async #isGone(session) {
-    const result = await this.#carrier.registry.pushToSession(session, { event: EVENT, data: [] }).catch(() => undefined);
+    if (this.#carrier.session.isClosed) return false;
+
+    const ping = new EncodedPush(`"session":${JSON.stringify(session)},"event":"${EVENT}"`, '[]');
+    const result = await this.#carrier.push(ping).catch(() => undefined);
     return result?.outcome === 'offline';
   }
 

@@ -1,6 +1,7 @@
 /** Messages on their way to the cluster: in order and bounded. Both sides learn of each loss. */
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
+import { LossReporter, MissedNotices } from '../losses.js';
 import { PushQueue } from '../push-queue.js';
 import { PART_BYTES, split } from './parts.js';
 import { BASE, TOPICS_MAX, isAddress } from './routes.js';
@@ -16,11 +17,8 @@ const OVERHEAD = 128;
 /** Minimum time between two reports of losses. */
 const REPORT_EVERY_MS = 1000;
 
-/** Interval at which an outbox that owes a notice looks whether it can be sent. */
-const NOTICE_EVERY_MS = 1000;
-
-/** Codes of the failures that a later push need not have. */
-const TRANSIENT = ['unavailable', 'unknown'];
+/** Limits of the pushes in flight. Those for a dead receiver stay there for 3 s. */
+const OPEN_MAX = { batches: 8192, bytes: 8 * 2 ** 20 };
 
 /**
  * Push with one or more messages.
@@ -46,9 +44,7 @@ const TRANSIENT = ['unavailable', 'unknown'];
  * Way to the cluster.
  * @typedef {object} Transport
  * @property {(batches: OutgoingBatch[], settle: Settle) => void} send settles each batch later
- * @property {number} batchesMax most batches in flight
- * @property {number} bytesMax size in flight from which batches wait
- * @property {boolean} overlaps whether a `send` may begin before the earlier ones are settled
+ * @property {() => { batches: number, bytes: number }} [room] limits of the next `send`
  * @property {boolean} splits whether a batch may have messages for different topics
  * @property {() => boolean} [isUp] whether the cluster is in reach, if the transport knows that
  */
@@ -62,10 +58,10 @@ const TRANSIENT = ['unavailable', 'unknown'];
  */
 
 export class Outbox {
-  /** @type {OutboxStatus} */
-  #counts = { queuedMessages: 0, queuedMessageBytes: 0, lostMessages: 0 };
+  #counts = { queuedMessages: 0, queuedMessageBytes: 0 };
   #transport;
-  #report;
+  #losses;
+  #notices;
   /** @type {PushQueue<OutgoingBatch>} */
   #queue = new PushQueue({ bytes: WAITING_BYTES_MAX });
   #isDue = false;
@@ -76,17 +72,6 @@ export class Outbox {
    * @type {Set<{ serial: number, open: number, resolve: () => void }>}
    */
   #flushes = new Set();
-  /**
-   * Losses since the last report.
-   * @type {{ messages: number, error: SwitchboardError } | undefined}
-   */
-  #lost;
-  /** @type {NodeJS.Timeout | undefined} */
-  #reportTimer;
-  /** Topics whose servers have not been told of a loss. @type {Set<string>} */
-  #unnotified = new Set();
-  /** @type {NodeJS.Timeout | undefined} */
-  #noticeTimer;
 
   /**
    * @param {Transport} transport
@@ -95,8 +80,14 @@ export class Outbox {
    */
   constructor(transport, report, isPaused) {
     this.#transport = transport;
-    this.#report = report;
     this.#isPaused = isPaused;
+
+    this.#losses = new LossReporter(REPORT_EVERY_MS, (messages, cause) => {
+      const text = `${messages} ${messages === 1 ? 'message' : 'messages'} for other servers may be lost: ${cause.message}`;
+      report(new SwitchboardError(cause.code, text, { body: { messages } }));
+    });
+    const send = this.#sendNotice.bind(this);
+    this.#notices = new MissedNotices({ send, receiversMax: TOPICS_MAX, everybody: BASE, isUp: transport.isUp });
   }
 
   /**
@@ -112,7 +103,7 @@ export class Outbox {
       const error = new SwitchboardError(bytes > WAITING_BYTES_MAX ? 'too_large' : 'unavailable', why);
       if (onReceipt) return queueMicrotask(() => onReceipt(error, []));
 
-      this.#scheduleNotice(topics);
+      this.#notices.add(topics);
       return this.lose(1, error);
     }
 
@@ -125,12 +116,12 @@ export class Outbox {
 
   /** Sends no further notice of a loss. */
   close() {
-    clearInterval(this.#noticeTimer);
+    this.#notices.stop();
   }
 
   /** @returns {OutboxStatus} */
   status() {
-    return { ...this.#counts };
+    return { ...this.#counts, lostMessages: this.#losses.total };
   }
 
   pause() {
@@ -174,22 +165,11 @@ export class Outbox {
    * @param {SwitchboardError} error
    */
   lose(messages, error) {
-    this.#counts.lostMessages += messages;
-    this.#lost = { messages: messages + (this.#lost?.messages ?? 0), error };
-    if (!this.#reportTimer) this.reportLosses();
+    this.#losses.add(messages, error);
   }
 
   reportLosses() {
-    const lost = this.#lost;
-    clearTimeout(this.#reportTimer);
-    this.#lost = undefined;
-    this.#reportTimer = undefined;
-    if (!lost) return;
-
-    this.#reportTimer = setTimeout(() => this.reportLosses(), REPORT_EVERY_MS).unref();
-    const { messages, error } = lost;
-    const text = `${messages} ${messages === 1 ? 'message' : 'messages'} for other servers may be lost: ${error.message}`;
-    this.#report(new SwitchboardError(error.code, text, { body: { messages } }));
+    this.#losses.flush();
   }
 
   /**
@@ -265,10 +245,11 @@ export class Outbox {
 
   #pump = () => {
     this.#isDue = false;
-    const { batchesMax, bytesMax, overlaps } = this.#transport;
     if (this.#queue.length === 0 || this.#isPaused) return;
-    if (this.#queue.inFlight > 0 && !overlaps) return;
 
+    const room = this.#transport.room?.() ?? OPEN_MAX;
+    const batchesMax = Math.min(this.#queue.inFlight + room.batches, OPEN_MAX.batches);
+    const bytesMax = Math.min(this.#queue.inFlightBytes + room.bytes, OPEN_MAX.bytes);
     const batches = this.#queue.takeBatch(batchesMax, bytesMax);
     if (batches.length > 0) this.#transport.send(batches, this.#settle);
   };
@@ -283,7 +264,7 @@ export class Outbox {
         this.lose(batch.messages, new SwitchboardError('unknown', `no answer from ${result.unanswered.join(', ')}`));
       }
       batch.onReceipt?.(undefined, result.sessions ?? []);
-      this.#sendNotice();
+      if (this.#notices.isDue) this.#notices.send();
     }
 
     this.#queue.complete(batch);
@@ -297,7 +278,7 @@ export class Outbox {
    */
   #fail({ topics, splitTo, messages, onReceipt }, error) {
     if (messages > 0) {
-      this.#scheduleNotice(splitTo ?? topics);
+      this.#notices.add(splitTo ?? topics);
       this.lose(messages, error);
     }
     onReceipt?.(error, []);
@@ -322,32 +303,16 @@ export class Outbox {
   }
 
   /**
-   * Notes that the servers of these topics must learn of a loss.
-   * @param {readonly string[]} topics
+   * Tells the servers of these topics of a loss, in a message that gateways of all releases carry.
+   * @param {string[]} topics
    */
-  #scheduleNotice(topics) {
-    for (const topic of topics) this.#unnotified.add(topic);
-    if (this.#unnotified.size > TOPICS_MAX) this.#unnotified = new Set([BASE]);
-
-    const { isUp } = this.#transport;
-    if (!isUp) return;
-    this.#noticeTimer ??= setInterval(() => {
-      if (isUp()) this.#sendNotice();
-    }, NOTICE_EVERY_MS).unref();
-  }
-
-  #sendNotice() {
-    if (this.#unnotified.size === 0) return;
-    const topics = [...this.#unnotified];
-    this.#unnotified.clear();
-
+  #sendNotice(topics) {
     const notice = JSON.stringify({ kind: 'missed', data: topics });
-    this.#enqueue(topics, notice, Buffer.byteLength(notice), (error) => {
-      if (error && TRANSIENT.includes(error.code)) this.#scheduleNotice(topics);
-    });
+    const failure = new Promise((resolve) => this.#enqueue(topics, notice, Buffer.byteLength(notice), resolve));
 
     // A process may stop right after its flush, and the receivers need this notice.
     for (const flush of this.#flushes) Object.assign(flush, this.#openBatches());
+    return failure;
   }
 }
 

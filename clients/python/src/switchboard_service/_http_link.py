@@ -7,6 +7,7 @@ import uuid
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
 from ._failover import Call, Round
+from ._lost_pushes import LostPushes
 from ._memberships import has_member_content
 from ._reporting import cause_of, log
 from ._session import RETRY, Session
@@ -18,6 +19,7 @@ BAD_REQUEST = 400
 
 class HttpLink:
     def __init__(self, session: Session, transport: AsyncTransport, identity: Json) -> None:
+        self.losses = LostPushes(transport)
         self._session = session
         self._transport = transport
         self._identity = identity

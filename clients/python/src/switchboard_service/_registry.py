@@ -388,7 +388,16 @@ class Registry:
         runtime = self._start()
         if isinstance(runtime.link, StreamLink):
             return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options))
-        return await self._pusher.run(_by_http(receiver, data, cast(PushOptions, options), self._encoder))
+
+        try:
+            result = await self._pusher.run(_by_http(receiver, data, cast(PushOptions, options), self._encoder))
+        except asyncio.CancelledError:
+            runtime.report_loss(receiver, SwitchboardError("unknown", "the caller of the push was cancelled"))
+            raise
+
+        if isinstance(result, _pushes.Unsettled):
+            runtime.report_loss(receiver, result.error)
+        return result
 
 
 def _is_settled(session: Session, registration: Registration, holds: Callable[[Session, Registration], bool]) -> bool:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from ._deliveries import Deliveries, MessageHandler
 from ._description import description_header
 from ._encoding import Json
+from ._errors import SwitchboardError
 from ._http_link import HttpLink
 from ._processes import this_process
 from ._reporting import log
@@ -94,6 +95,13 @@ class Runtime:
             return await work
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.session.loop))
 
+    def report_loss(self, receiver: Json, cause: SwitchboardError) -> None:
+        """Reports a push that was given up, from any loop."""
+        if running_loop() is self.session.loop:
+            self.link.losses.add(receiver, cause)
+        elif not self.has_ended:
+            self.session.loop.call_soon_threadsafe(self.link.losses.add, receiver, cause)
+
     async def close(self) -> None:
         self.session.close()
         await asyncio.shield(self._task)
@@ -116,7 +124,13 @@ class Runtime:
         watch = asyncio.create_task(self._report_blocks())
         try:
             await self.link.run()
+            await self.link.losses.close()
             await self._transport.close()
+        except asyncio.CancelledError:
+            # The end of the loop waits for this task, so the last notices can still leave.
+            self.session.fence()
+            await self.link.losses.close()
+            raise
         except Exception:
             log.exception("Switchboard: the registry has stopped")
             self.session.close()

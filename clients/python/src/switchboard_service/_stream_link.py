@@ -19,6 +19,7 @@ from ._errors import SwitchboardError
 from ._failover import Round
 from ._http_link import end_session
 from ._legacy import with_kind
+from ._lost_pushes import LostPushes
 from ._reporting import cause_of
 from ._session import RETRY, Session
 from ._stream import Listener, Response, Stream
@@ -74,7 +75,8 @@ class StreamLink:
         identity: Json,
         headers: dict[str, bytes],
     ) -> None:
-        self.pushes = StreamPushes(session.reporter, session.encoder)
+        self.losses = LostPushes(transport)
+        self.pushes = StreamPushes(session.reporter, session.encoder, self.losses)
         self.reconnects = 0
         self.last_sender: asyncio.Task[None] | None = None
         """Task that still needs the stream when the end of the loop has cancelled all tasks."""

@@ -5,9 +5,10 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from ._encoding import Encoder, Json, encode
-from ._errors import SwitchboardError
+from ._errors import SwitchboardError, is_transient
 from ._failover import PUSH_DEADLINE
 from ._frames import ENVELOPE_BYTES, Limits
+from ._lost_pushes import LostPushes
 from ._options import RegistryPushOptions
 from ._pushes import BINARY, Push, PushResult, option_fields
 from ._reporting import ErrorReporter
@@ -24,6 +25,9 @@ WAITING_BYTES_MAX = 32 << 20
 OPEN_BYTES = 8 << 20
 """Size of the open pushes at which no further one is sent. A renewal has to wait behind them."""
 
+LATE = 504
+"""Status of a push whose receivers are late. The cluster tells them if it never arrives."""
+
 
 @dataclass(eq=False)
 class StreamPush:
@@ -34,6 +38,8 @@ class StreamPush:
     """Size of the payload as the carrier counts it."""
     response: asyncio.Future[Json | SwitchboardError] = field(default_factory=asyncio.Future)
     attempts: int = 0
+    receiver: Json | None = None
+    """Receiver that has to learn of a loss, unless the sender of the push sees to that."""
 
     @staticmethod
     def of(fields: Json, data: object, encoder: Encoder | None) -> "StreamPush":
@@ -62,10 +68,10 @@ class StreamPush:
 
 
 class StreamPushes:
-    def __init__(self, reporter: ErrorReporter, encoder: Encoder | None) -> None:
+    def __init__(self, reporter: ErrorReporter, encoder: Encoder | None, losses: LostPushes) -> None:
         self._encoder = encoder
         self._reporter = reporter
-        self._overflow = ErrorReporter()
+        self._losses = losses
         self._stream: Stream | None = None
         self._sender: Stream | None = None
         """Stream of all open pushes. A later stream gets none before these have their responses."""
@@ -79,16 +85,20 @@ class StreamPushes:
     def size(self) -> int:
         return self._queue.size
 
-    async def push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
+    async def push(
+        self, receiver: Json, data: object, options: RegistryPushOptions, *, reports_loss: bool = True
+    ) -> PushResult:
         push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
         deadline = options.get("deadline")
         within = (PUSH_DEADLINE if deadline is None else deadline) + (options.get("timeout") or 0)
 
-        entry = self.submit({**receiver, **option_fields(options), "idempotency_key": push.key}, data)
+        fields = {**receiver, **option_fields(options), "idempotency_key": push.key}
+        entry = self.submit(fields, data, receiver if reports_loss else None)
         try:
             await in_time(entry.response, within)
-        finally:
             self.give_up(entry, f"within {within:g} s")
+        finally:
+            self.give_up(entry, "before its caller was cancelled")
 
         response = entry.response.result()
         lost = entry.attempts > 1
@@ -100,9 +110,10 @@ class StreamPushes:
             self._reporter.note(f"push {refusal.code}", f"a push is refused: {refusal}")
             raise
 
-    def submit(self, fields: Json, data: object) -> StreamPush:
+    def submit(self, fields: Json, data: object, receiver: Json | None = None) -> StreamPush:
         """Queues a push without a deadline, which the caller keeps with `give_up`."""
         entry = StreamPush.of(fields, data, self._encoder)
+        entry.receiver = receiver
         self._admit(entry)
         return entry
 
@@ -132,9 +143,6 @@ class StreamPushes:
             entry.attempts += 1
             stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
 
-        if not self._queue.waiting:
-            self._overflow.recover("the queue of pushes is empty again")
-
     async def flush(self, within: float) -> None:
         """Waits for the responses to all earlier pushes."""
         if responses := [entry.response for entry in self._queue.all()]:
@@ -143,6 +151,7 @@ class StreamPushes:
     def close(self) -> None:
         for entry in self._queue.all():
             self.give_up(entry, "before the registry was closed")
+        self._take_back_open()
 
     def _admit(self, entry: StreamPush) -> None:
         if self._refuse_excess(entry, self._stream.limits if self._stream else None):
@@ -151,8 +160,8 @@ class StreamPushes:
         queue = self._queue
         if not queue.has_room(entry.size, waiting_max=WAITING_MAX, waiting_bytes_max=WAITING_BYTES_MAX):
             text = f"the queue of pushes is full, with {len(queue.waiting)} pushes of {queue.waiting_size} bytes"
-            self._overflow.report("full", f"{text}; further ones are unavailable")
             entry.response.set_result(SwitchboardError("unavailable", text))
+            self._report_loss(entry, entry.response.result())
             return
 
         queue.append(entry)
@@ -168,27 +177,41 @@ class StreamPushes:
             return
 
         if response is None:
-            # The stream has closed, so the next one repeats its open pushes.
-            self._queue.requeue(lambda push: not push.response.done())
-            self._sender = None
+            self._take_back_open()
         else:
             self._queue.discard(entry)
             # A repetition after 429 or 503 would arrive behind later pushes.
             if not entry.response.done():
                 entry.response.set_result(response)
+            self._report_loss(entry, response)
 
         self.send()
+
+    def _take_back_open(self) -> None:
+        """Leaves the open pushes to the next stream, except for those that were given up."""
+        for entry in self._queue.in_flight:
+            if entry.response.done():
+                self._report_loss(entry, entry.response.result())
+
+        self._queue.requeue(lambda push: not push.response.done())
+        self._sender = None
+
+    def _report_loss(self, entry: StreamPush, result: Json | SwitchboardError) -> None:
+        """Reports a failed push once no stream has it. Until then, it may still arrive."""
+        if entry.receiver and isinstance(result, SwitchboardError) and is_transient(result) and result.status != LATE:
+            self._losses.add(entry.receiver, result)
 
     def give_up(self, entry: StreamPush, when: str) -> None:
         """Ends the wait for a push. An open one keeps its place on the stream."""
         if entry.response.done():
             return
 
-        if entry in self._queue.waiting:
-            self._queue.discard(entry)
-
         if entry.attempts:
             error = SwitchboardError("unknown", f"no response {when}")
         else:
             error = SwitchboardError("unavailable", f"no gateway took the push {when}")
         entry.response.set_result(error)
+
+        if entry in self._queue.waiting:
+            self._queue.discard(entry)
+            self._report_loss(entry, error)

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from .._encoding import Json
-from .._errors import SwitchboardError
+from .._errors import SwitchboardError, is_transient
+from .._losses import LossReporter, MissedNotices
 from .._send_queue import SendQueue
 from .._waiting import pause, running_loop
-from .envelopes import MESSAGE_BYTES_MAX, notice_of, records_of
-from .losses import LossReporter
+from .envelopes import ALL_TOPICS, MESSAGE_BYTES_MAX, notice_of, records_of
 from .settings import RelaySettings
 
 BYTES_MAX = 64 << 20
@@ -27,8 +27,8 @@ CONGESTED_BYTES = 8 << 20
 RECORD_COST = 64
 """Bytes that a record counts beside its content, so that the limit also bounds tiny messages."""
 
-OPEN_MAX = 1000
-"""Maximum number of pushes in flight."""
+OPEN_MAX = 8192
+"""Maximum number of pushes in flight. Those for a dead receiver stay there for 3 s."""
 
 OPEN_BYTES = 4 << 20
 """Size of the pushes in flight at which no further one is sent."""
@@ -41,6 +41,9 @@ JOIN_TIMEOUT_MS = 5000
 
 FLUSH = 2.0
 """Seconds without a response after which `close` gives up."""
+
+REPORT_INTERVAL = 1.0
+"""Minimum time between two reports of losses, in seconds."""
 
 STALL = 1.0
 """Longest wait of a sender, in seconds."""
@@ -71,6 +74,8 @@ class _PendingReceipt:
     future: Future[Receipt] | None
     joins: str | None
     receipt: Receipt = field(default_factory=Receipt)
+    last_batch: "OutgoingBatch | None" = None
+    """Push with its last part, until that has a result."""
 
 
 @dataclass(eq=False, slots=True)
@@ -83,6 +88,8 @@ class OutgoingBatch:
     records: list[bytes] = field(default_factory=list)
     pending_receipts: list[_PendingReceipt] = field(default_factory=list)
     size: int = 0
+    notice: tuple[str, ...] = ()
+    """Topics of lost messages, if the push is their notice."""
 
 
 # Fields of each kind of push. Some are equal, so the identity of the object tells the kind.
@@ -101,15 +108,14 @@ class Outbox:
     def __init__(self, settings: RelaySettings) -> None:
         self.settings = settings
         self.loop = asyncio.get_running_loop()
-        self._losses = LossReporter(settings.on_error)
+        self._losses = LossReporter(settings.on_error, REPORT_INTERVAL)
+        self._notices = MissedNotices(self._send_notice, TOPICS_MAX, ALL_TOPICS, self._is_up)
         self._context = contextvars.Context()
 
         self._lock = threading.RLock()
         self._queue = SendQueue[OutgoingBatch]()
         self._joining: dict[str, dict[_PendingReceipt, tuple[str, ...]]] = {}
         """Open requests that make their receivers join a topic, each with its own topics."""
-        self._loss_topics: set[str] = set()
-        """Topics whose processes have not been told of a loss."""
 
         self._congestion_end: Future[None] | None = None
         self._is_transmit_due = False
@@ -123,7 +129,7 @@ class Outbox:
     @property
     def queued_messages(self) -> int:
         with self._lock:
-            batches = [batch for batch in self._queue.all() if batch.options is not _NOTIFYING]
+            batches = [batch for batch in self._queue.all() if not batch.notice]
             # The parts of a large message share one pending receipt.
             with_receipt = {pending for batch in batches for pending in batch.pending_receipts}
             return len(with_receipt) + sum(len(batch.records) - len(batch.pending_receipts) for batch in batches)
@@ -180,6 +186,10 @@ class Outbox:
         """Sends the batches of `_take`, and later passes each to `_settle`."""
         raise NotImplementedError
 
+    def _is_up(self) -> bool:
+        """Whether the cluster is in reach, as far as the subclass knows."""
+        return True
+
     def _may_send(self, batch: OutgoingBatch) -> bool:
         """Whether the next batch may go. If not, the subclass calls `_transmit_soon` later."""
         return True
@@ -197,27 +207,20 @@ class Outbox:
         self._is_stalled = False
         self._finish(batch, response)
 
-        if self._loss_topics and isinstance(response, dict):
-            self._send_loss_notice()
+        if isinstance(response, dict):
+            self._notices.send()
         if self._queue.waiting:
             self._transmit_soon()
 
-    def _queue_loss_notice(self, topics: Iterable[str]) -> None:
-        """Notes that the processes of these topics must learn of a loss."""
+    def _send_notice(self, topics: tuple[str, ...]) -> None:
+        """Tells the processes of topics of a loss, in a message that all releases carry."""
+        receivers = (self.settings.base,) if ALL_TOPICS in topics else topics
+        record = notice_of({*receivers, *topics})
+        size = len(record) + RECORD_COST
+        batch = OutgoingBatch(receivers, _NOTIFYING, time.monotonic(), [record], size=size, notice=topics)
+
         with self._lock:
-            self._loss_topics.update(topics)
-            if len(self._loss_topics) > TOPICS_MAX:
-                self._loss_topics = {self.settings.base}
-
-    def _send_loss_notice(self) -> None:
-        with self._lock:
-            if not self._loss_topics or self._is_closed:
-                return
-
-            topics = tuple(self._loss_topics)
-            self._loss_topics.clear()
-            self._append([notice_of(topics)], topics, _NOTIFYING, None)
-
+            self._queue.append(batch)
         self._transmit_soon()
 
     def _drop_waiting(self, queued_before: float, cause: SwitchboardError) -> None:
@@ -230,6 +233,9 @@ class Outbox:
     async def _flush(self) -> None:
         """Refuses further messages, and waits for the earlier ones."""
         self._is_closed = True
+        self._notices.stop()
+        if self._is_up():
+            self._notices.send()
         await self._drain()
 
     async def _drain(self) -> None:
@@ -245,6 +251,7 @@ class Outbox:
         with self._lock:
             self._is_closed = True
 
+        self._notices.stop()
         self._drop_waiting(time.monotonic(), SwitchboardError("unavailable", "the process has stopped sending"))
         self._end_congestion()
 
@@ -269,7 +276,7 @@ class Outbox:
             return
 
         if not _is_probe(options):
-            self._queue_loss_notice(topics)
+            self.soon(lambda: self._notices.add(topics))
             self.lose(refusal.code, str(refusal))
         if future:
             future.set_result(Receipt(error=refusal))
@@ -304,13 +311,17 @@ class Outbox:
             self._queue.count_growth(size)
             if pending:
                 last.pending_receipts.append(pending)
+                pending.last_batch = last
 
     def _finish(self, batch: OutgoingBatch, response: Json | SwitchboardError) -> None:
         with self._lock:
             self._queue.discard(batch)
         self._settled.set()
 
-        if (loss := _loss_of(response)) and not _is_probe(batch.options):
+        loss = _loss_of(response)
+        if batch.notice:
+            self._notices.conclude(batch.notice, repeats=loss is not None and is_transient(loss))
+        elif loss and not _is_probe(batch.options):
             self._report(batch, loss)
 
         for pending in batch.pending_receipts:
@@ -327,16 +338,15 @@ class Outbox:
 
     def _report(self, batch: OutgoingBatch, loss: SwitchboardError) -> None:
         # The cluster itself tells a process that has not answered.
-        if loss.code in ("unavailable", "unknown"):
-            self._queue_loss_notice(batch.topics)
-        if batch.options is _NOTIFYING:
-            return
+        if loss.code != "unanswered":
+            self._notices.add(batch.topics)
 
         counted = sum(pending.receipt.error is not None for pending in batch.pending_receipts)
         if messages := len(batch.records) - counted:
             self._losses.add(loss, messages)
 
     def _resolve(self, pending: _PendingReceipt) -> None:
+        pending.last_batch = None
         if pending.joins:
             with self._lock:
                 del self._joining[pending.joins][pending]

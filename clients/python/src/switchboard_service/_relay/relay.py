@@ -15,6 +15,7 @@ from .._deliveries import Answer
 from .._encoding import Json
 from .._errors import SwitchboardError
 from .._failover import PUSH_DEADLINE
+from .._options import RegistryPushOptions
 from .._processes import this_process
 from .._pushes import Offline
 from .._registrations import Registration
@@ -25,7 +26,7 @@ from .._stream_link import StreamLink
 from .._stream_pushes import StreamPush
 from .._topics import Room
 from .._writes import REMEMBERED_MAX
-from .envelopes import Reader
+from .envelopes import ALL_TOPICS, Reader
 from .outbox import Outbox, OutgoingBatch
 from .settings import RelaySettings
 from .users import Identity
@@ -92,7 +93,7 @@ class Relay(Outbox):
         self._on_message = on_message
         self._reader = Reader(
             lambda: self.lose("incomplete", "a large message has arrived only in part"),
-            lambda topics: self._runtime.deliveries.tell_missed({"topics": topics}),
+            lambda topics: self._runtime.deliveries.tell_missed({"topics": topics, "all": ALL_TOPICS in topics}),
         )
         self._received: OrderedDict[str, None] = OrderedDict()
         """IDs of the latest pushes, which their senders may repeat."""
@@ -100,7 +101,7 @@ class Relay(Outbox):
         self._keys = map(f"{uuid.uuid4().hex}-{{}}".format, itertools.count())
         self._in_flight: dict[StreamPush, float] = {}
         """Pushes without a response, each with its deadline, or with 0 once that has passed."""
-        self._join_wait: asyncio.Task[None] | None = None
+        self._hold: asyncio.Task[None] | None = None
 
         self._process = self.guest(_Process(on_missed), hidden=True)
         self._own_topics = [self.hold(settings.base), self.hold(settings.address(self.name))]
@@ -155,8 +156,10 @@ class Relay(Outbox):
         """Whether a session has certainly left the directory."""
         if self.has_ended:
             return False
+
+        options: RegistryPushOptions = {"event": self.settings.event, "timeout": PING}
         try:
-            result = await self.registry.push_to_session(session, None, event=self.settings.event, timeout=PING)
+            result = await self._link.pushes.push({"session": session}, None, options, reports_loss=False)
         except SwitchboardError:
             return False
         return isinstance(result, Offline)
@@ -254,20 +257,35 @@ class Relay(Outbox):
 
         self._link.pushes.write_now()
 
+    def follow(self, earlier: Outbox | None) -> None:
+        """Holds all messages behind those that the process has sent before it had a session."""
+        if earlier and earlier.queued_messages:
+            self._hold = self._session.background.start(self._transmit_after(earlier))
+
+    async def _transmit_after(self, earlier: Outbox) -> None:
+        try:
+            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(earlier._drain(), earlier.loop))
+        finally:
+            self._hold = None
+            self._transmit_soon()
+
+    def _is_up(self) -> bool:
+        return self.is_attached
+
     def _may_send(self, batch: OutgoingBatch) -> bool:
         """Holds a message to a topic that this process is joining, so that a reply finds it."""
         if self._sweeper.cancelling():
             return True
-        if self._join_wait:
+        if self._hold:
             return False
 
         if joining := next(filter(self._session.is_joining, batch.topics), None):
-            self._join_wait = self._session.background.start(self._transmit_after_join(joining))
+            self._hold = self._session.background.start(self._transmit_after_join(joining))
         return not joining
 
     async def _transmit_after_join(self, topic: str) -> None:
         await self._session.until(lambda: not self._session.is_joining(topic))
-        self._join_wait = None
+        self._hold = None
         self._transmit_soon()
 
     def _responded(
@@ -282,8 +300,6 @@ class Relay(Outbox):
                 await asyncio.sleep(SWEEP)
                 self._reader.expire()
                 self._expire_pushes()
-                if self.is_attached:
-                    self._send_loss_notice()
         except asyncio.CancelledError:
             # The end of the loop cancels this task, and waits for it. The stream needs no task.
             if self.is_attached and not self._is_closed:

@@ -137,7 +137,10 @@ class Hooks:
     def _make_state(self) -> ServerState:
         if self.write_only or self.server is None:
             raise RuntimeError("this needs the manager of a server, without write_only")
-        return ServerState(self._setup, self)
+
+        state = ServerState(self._setup, self)
+        state.relay.follow(self._publisher.sender.current)
+        return state
 
     # Methods that the server calls
 

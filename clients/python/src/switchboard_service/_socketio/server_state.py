@@ -12,8 +12,7 @@ from typing import Any, TypeVar
 
 from .._memberships import Scan
 from .._relay import Relay, RelaySettings
-from .._relay.losses import INTERVAL
-from .._relay.outbox import promise
+from .._relay.outbox import REPORT_INTERVAL, promise
 from .._relay.web_server import WebServer
 from .._reporting import log
 from . import messages
@@ -134,7 +133,7 @@ class ServerState:
             return
 
         if not self._unreported:
-            self.relay.loop.call_later(INTERVAL, self._log_missed)
+            self.relay.loop.call_later(REPORT_INTERVAL, self._log_missed)
         self._unreported.add(socket.sid)
 
     def has_room(self) -> bool:

@@ -142,7 +142,9 @@ class Exchange:
             await self.work.pass_on_backlogs()
 
     def _open(self) -> Relay:
-        self.relay = self.relay or Relay(self._settings, self._on_message, self._on_missed, self.name)
+        if self.relay is None:
+            self.relay = Relay(self._settings, self._on_message, self._on_missed, self.name)
+            self.relay.follow(self._sender)
         return self.relay
 
     def _lose(self, code: str, text: str, messages: int) -> None:
