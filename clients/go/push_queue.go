@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 )
 
@@ -34,6 +33,7 @@ type pushQueue struct {
 type PendingPush struct {
 	registry *Registry
 	number   uint64
+	to       Receiver
 	body     json.RawMessage
 	// payload is nil for JSON data. payloadBytes counts as the cluster does.
 	payload      []byte
@@ -60,9 +60,11 @@ func (r *Registry) Push(ctx context.Context, to Receiver, push Push) (PushResult
 }
 
 // StartPush is Push without the wait. Pushes reach each receiver in the order in which they start.
-// The result need not be read: the registry logs refusals and a full queue.
+// The result need not be read: the registry logs refusals and losses.
 func (r *Registry) StartPush(to Receiver, push Push) *PendingPush {
-	p := &PendingPush{registry: r, tried: attemptsOf(push), done: make(chan struct{})}
+	// The notice of a loss needs the list later, when the application may have changed it.
+	to.topics = append([]string(nil), to.topics...)
+	p := &PendingPush{registry: r, to: to, tried: attemptsOf(push), done: make(chan struct{})}
 	failure := firstError(to.check(), p.encode(to, push))
 
 	r.mu.Lock()
@@ -133,9 +135,8 @@ func (r *Registry) admit(p *PendingPush) *Error {
 		return unsettled(false, ErrClosed)
 	}
 	if q := &r.pushes; q.queued.Len() >= queuedPushesMax || q.queuedBytes+p.frameBytes > queuedBytesMax {
-		r.logRarely("queue", "dropping pushes, because the queue is full: %d pushes with %d bytes",
-			q.queued.Len(), q.queuedBytes)
-		return unsettled(false, errors.New("the queue of pushes is full"))
+		const format = "the queue is full: %d pushes with %d bytes"
+		return unsettled(false, fmt.Errorf(format, q.queued.Len(), q.queuedBytes))
 	}
 	return nil
 }
@@ -186,6 +187,7 @@ func (p *PendingPush) answered(answer response) {
 
 	switch {
 	case isClosed(p.done):
+		p.registry.reportLoss(p.to, failure)
 	case failure == nil:
 		p.finish(p.tried.answered(answer.body))
 	// Any response is final, because another attempt would be behind later pushes.
@@ -229,6 +231,9 @@ func (p *PendingPush) fail(failure *Error) {
 	// A missing session or connection is an everyday result.
 	if result.Outcome == OutcomeRefused && failure.Status != 404 {
 		p.registry.logRarely("push "+failure.Code, "a push is refused: %v", failure)
+	}
+	if !p.isOpen {
+		p.registry.reportLoss(p.to, failure)
 	}
 	p.finish(result, err)
 }

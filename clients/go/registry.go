@@ -90,6 +90,7 @@ type Registry struct {
 	topics    topicState
 	members   memberState
 	pushes    pushQueue
+	losses    lossState
 	recent    recentWrites
 	log       logState
 	health    healthState
@@ -134,6 +135,7 @@ func NewRegistry(settings RegistrySettings) (*Registry, error) {
 		carrier:       carrierState{next: service.cluster.random(), wakeSearch: make(chan struct{}, 1)},
 		session:       sessionState{pending: map[*Registration]struct{}{}},
 		topics:        topicState{byName: map[string]*topic{}, watchers: map[string]map[*watcher]struct{}{}},
+		losses:        lossState{owed: map[missedReceiver]bool{}},
 		log:           logState{reported: map[string]bool{}, latest: map[string]time.Time{}},
 		health:        healthState{state: StateConnecting},
 	}
@@ -260,6 +262,7 @@ func (r *Registry) shutDown(ctx context.Context) error {
 	r.members.retryTimer.stop()
 	r.closeStreams()
 	r.abandonPushes()
+	r.closeLosses(ctx)
 	return err
 }
 

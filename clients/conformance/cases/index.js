@@ -4,6 +4,7 @@ import * as carriers from './carriers.js';
 import * as control from './control.js';
 import * as delivery from './delivery.js';
 import * as ledger from './ledger.js';
+import * as losses from './losses.js';
 import * as members from './members.js';
 import * as mistakes from './mistakes.js';
 import * as monitoring from './monitoring.js';
@@ -79,6 +80,9 @@ export const FAULTS = new Map([
   ['status', monitoring.status],
   ['abandoned-socket', outages.abandonedSocket],
   ['restarted-balancer', outages.restartedBalancer],
+  ['expired-pushes', losses.expiredPushes],
+  ['full-queue', losses.fullQueue],
+  ['limited-pushes', losses.limitedPushes],
   ['empty-cluster', outages.emptyCluster],
   ['slow-carrier', carriers.slowCarrier],
   ['rolling-restart', carriers.rollingRestart],

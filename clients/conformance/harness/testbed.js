@@ -117,9 +117,10 @@ export class Testbed {
   /**
    * Starts a server like `single` with further variables. The caller ends it.
    * @param {Record<string, string>} variables
+   * @param {Partial<ServerSettings>} [changes]
    */
-  async startWith(variables) {
-    const server = this.start('custom', this.#command, { ...this.settings('single'), variables });
+  async startWith(variables, changes) {
+    const server = this.start('custom', this.#command, { ...this.settings('single'), ...changes, variables });
     await server.listening;
     return server;
   }

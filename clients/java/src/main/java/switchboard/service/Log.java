@@ -40,6 +40,11 @@ final class Log {
         }
     }
 
+    /** Writes a line whose rate the caller limits. */
+    void warning(String message) {
+        write(Level.WARNING, message, null);
+    }
+
     void failure(String where, Throwable error) {
         if (isDue(where)) {
             write(Level.ERROR, where + " has failed", error);

@@ -25,6 +25,7 @@ final class Outbox {
     /** Push on its way. The constructor needs no lock, and does the encoding. */
     static final class Outgoing {
         final CompletableFuture<PushResult> result = new CompletableFuture<>();
+        private final Receiver receiver;
         private final String key;
         private final String body;
         private final byte[] payload;
@@ -36,6 +37,7 @@ final class Outbox {
         private boolean lost;
 
         Outgoing(Receiver receiver, Push push, Cluster cluster) {
+            this.receiver = receiver;
             key = push.keyOrRandom();
             body = Json.write(push.fields().<ObjectNode>setAll(receiver.field).put("idempotency_key", key));
             payload = push.bytes;
@@ -47,6 +49,7 @@ final class Outbox {
 
     private final Reactor reactor;
     private final Log log;
+    private final LostPushes losses;
     private final Supplier<SessionStream> current;
     private final Reactor.Timer pause;
     private final NavigableMap<Long, Outgoing> waiting = new TreeMap<>();
@@ -57,9 +60,10 @@ final class Outbox {
     private long openBytes;
     private long number;
 
-    Outbox(Reactor reactor, Log log, Supplier<SessionStream> current) {
+    Outbox(Reactor reactor, Log log, Cluster cluster, Supplier<SessionStream> current) {
         this.reactor = reactor;
         this.log = log;
+        this.losses = new LostPushes(reactor, log, cluster);
         this.current = current;
         this.pause = reactor.timer();
     }
@@ -72,7 +76,6 @@ final class Outbox {
         if (waiting.size() >= WAITING_MAX || waitingBytes + push.bytes > WAITING_BYTES_MAX) {
             String why = "the queue of pushes is full, with " + waiting.size() + " pushes of " + waitingBytes
                     + " bytes";
-            log.event("queue", "pushes are unavailable: " + why);
             giveUp(push, why);
             return;
         }
@@ -143,8 +146,11 @@ final class Outbox {
         return CompletableFuture.allOf(all().stream().map(push -> push.result).toArray(CompletableFuture<?>[]::new));
     }
 
-    void close() {
+    /** Gives all pushes up. Completes when their receivers are told, or can't be. */
+    CompletableFuture<Void> close() {
         all().forEach(push -> giveUp(push, "the registry is closed"));
+        closed(carrier);
+        return losses.close();
     }
 
     private Set<Outgoing> all() {
@@ -154,14 +160,20 @@ final class Outbox {
     }
 
     private void enqueue(Outgoing push) {
-        if (!push.result.isDone()) {
-            waiting.put(push.number, push);
-            waitingBytes += push.bytes;
+        if (push.result.isDone()) {
+            losses.add(push.receiver, new SwitchboardException(SwitchboardException.UNKNOWN, "no result in time"));
+            return;
         }
+
+        waiting.put(push.number, push);
+        waitingBytes += push.bytes;
     }
 
     private void settle(Outgoing push, int status, JsonNode body) {
-        open.remove(push);
+        // The close has reported the pushes that were still open.
+        if (!open.remove(push)) {
+            return;
+        }
         openBytes -= push.bytes;
 
         if (status / 100 == 2) {
@@ -185,6 +197,10 @@ final class Outbox {
     }
 
     private void refuse(Outgoing push, SwitchboardException error) {
+        if (!open.contains(push)) {
+            losses.add(push.receiver, error);
+        }
+
         PushResult result = PushResult.of(error, push.key, push.lost);
         if (result.outcome() == PushResult.Outcome.REFUSED) {
             log.event("push " + error.code(), "a push is refused with " + error.code() + ": " + error.getMessage());

@@ -54,6 +54,8 @@ final class Session implements Carriers.Owner {
     private State state = State.NEW;
     /** Stream on which a sync waits for its response. */
     private SessionStream syncing;
+    /** Notices of lost pushes, which the close waits for. */
+    private CompletableFuture<Void> lastNotices;
     /** Whether the next sync is a renewal, which a change may bring forward. */
     private boolean isIdle;
     private String lastFault = "no response";
@@ -81,7 +83,7 @@ final class Session implements Carriers.Owner {
         int topicBytesMax = mayHaveApp ? Names.APP_TOPIC_BYTES_MAX : Names.NAME_BYTES_MAX;
         topics = new Topics(reactor, sockets, changes, log, topicBytesMax);
         carriers = new Carriers(reactor, log, cluster, Description.of(settings.application), leaseMs, this);
-        outbox = new Outbox(reactor, log, carriers::current);
+        outbox = new Outbox(reactor, log, cluster, carriers::current);
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
         calls = new OpenCalls(reactor, sockets, settings.callsMax);
         queries = new Queries(reactor, sockets, topics, () -> revision);
@@ -407,7 +409,7 @@ final class Session implements Carriers.Owner {
 
         state = State.CLOSED;
         carriers.retire();
-        outbox.close();
+        lastNotices = outbox.close();
         closing.start(CLOSING_MS, () -> {
             log.event("end", "the end of the session is not confirmed, so its users may stay online for a lease");
             finish();
@@ -441,7 +443,9 @@ final class Session implements Carriers.Owner {
     private void finish() {
         List.of(closing, leaseEnd, nextSync, lateSync).forEach(Reactor.Timer::stop);
         carriers.close();
-        cluster.close();
-        ended.complete(null);
+        lastNotices.whenComplete((all, error) -> {
+            cluster.close();
+            ended.complete(null);
+        });
     }
 }
