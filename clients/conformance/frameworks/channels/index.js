@@ -24,7 +24,7 @@ export default {
     'late-worker': scripts.lateWorker,
     emitter: scripts.emitter,
   },
-  unreleased: ['late-worker', 'member-rules'],
+  unreleased: { '0.4.0': ['late-worker', 'member-rules'] },
   random,
   checks: { users, evictions, 'member-rules': memberRules },
   connect,

@@ -28,7 +28,7 @@ def configure() -> None:
         config = {
             "apis": os.environ["SWITCHBOARD_APIS"],
             "key": os.environ["SWITCHBOARD_KEY"],
-            "lease": int(os.environ["LEASE_MS"]) / 1000,
+            "lease": int(os.environ["LEASE_MS"]) / 1000 if os.environ["TIMEOUTS"] == "patient" else None,
             "on_error": lambda error: print("LOSS", error, file=sys.stderr, flush=True),
         }
     settings.configure(CHANNEL_LAYERS={"default": {"BACKEND": backend, "CONFIG": config | LIMITS}})

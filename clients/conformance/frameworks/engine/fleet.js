@@ -14,6 +14,9 @@ import { libraryVariables } from './libraries.js';
 /** Variant of the fleet that ours are compared with. */
 export const REFERENCE = 'redis';
 
+/** Variant with the lease and the timeouts that users get. */
+export const SHIPPED = 'shipped';
+
 const SERVER_NAMES = /** @type {const} */ (['a', 'b', 'c']);
 
 const REDIS = `redis-server --bind "\${LISTEN%:*}" --port "\${LISTEN#*:}" --save '' --loglevel warning`;
@@ -69,7 +72,7 @@ export class Fleet {
     /** @type {'redis' | 'switchboard'} */
     this.adapter = redis ? 'redis' : 'switchboard';
 
-    // The released adapters have the settings of the first variant.
+    // The variants that all frameworks share have the settings of the first variant.
     const settings = framework.variants[variant] ?? Object.values(framework.variants)[0];
     /** @type {Variables} */
     this.variables = {
@@ -77,6 +80,7 @@ export class Fleet {
       SWITCHBOARD_APIS: apis.join(),
       SWITCHBOARD_KEY: key,
       LEASE_MS: String(leaseMs),
+      TIMEOUTS: variant === SHIPPED ? 'shipped' : 'patient',
       ...(redis ? { REDIS_URL: `redis://${redis.address}`, ...framework.reference } : settings),
     };
     this.servers = /** @type {[Server, Server, Server]} */ (SERVER_NAMES.map((name) => this.#startServer(name)));

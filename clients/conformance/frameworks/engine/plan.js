@@ -2,8 +2,8 @@
 import { Dice } from './dice.js';
 import { CLUSTER_FAULTS } from './disturbance.js';
 import { FAULTS } from './faults.js';
-import { REFERENCE } from './fleet.js';
-import { RELEASED_VARIANTS, hasRelease } from './libraries.js';
+import { REFERENCE, SHIPPED } from './fleet.js';
+import { RELEASED_VARIANTS, hasReleases } from './libraries.js';
 
 /**
  * @import { ClusterFault } from './disturbance.js'
@@ -32,9 +32,9 @@ export function plan(framework, names, seeds, only) {
   const all = casesOf(framework, seeds);
   const chosen = choose(all, names, seeds[0]);
 
-  const isReleaseKnown = hasRelease();
-  if (!isReleaseKnown) console.log('SKIPPED the released adapters: the history lacks their commit');
-  const ours = Object.keys({ ...framework.variants, ...(isReleaseKnown ? RELEASED_VARIANTS : {}) });
+  const released = hasReleases() ? RELEASED_VARIANTS.map(({ name }) => name) : [];
+  if (released.length === 0) console.log('SKIPPED the released adapters: the history lacks their commits');
+  const ours = [...Object.keys(framework.variants), SHIPPED, ...released];
   if (only && ![REFERENCE, ...ours].includes(only)) throw new Error(`there is no variant ${only}, only ${ours}`);
 
   const isReference = (/** @type {Case} */ one) =>
@@ -79,14 +79,15 @@ function choose(all, names, firstSeed) {
 function variantsOf(framework, { name, kind, seed, fault }, isQuick, firstSeed) {
   const { variants, quickVariants, faultVariants, unreleased } = framework;
   const own = Object.keys(variants);
-  if (fault) return name === FAULT_OF_UPGRADE ? [own[0], 'upgrading'] : [own[0]];
+  const passing = RELEASED_VARIANTS.filter(({ release }) => !unreleased?.[release]?.includes(name));
+  const released = (/** @type {string} */ fleet) => passing.filter((one) => one.kind === fleet).map((one) => one.name);
+  if (fault) return name === FAULT_OF_UPGRADE ? [own[0], ...released('upgrading')] : [own[0]];
   if (kind === 'fault') return faultVariants ?? [own[0]];
 
   // Each stage of the second tier has the time for one of these.
-  const released = isQuick ? 'upgrading' : 'released';
+  const further = isQuick ? released('upgrading') : [SHIPPED, ...released('released')];
   const isFurtherRound = seed !== undefined && seed !== firstSeed;
-  const skipsRelease = isFurtherRound || unreleased?.includes(name);
-  return [...((isQuick && quickVariants) || own), ...(skipsRelease ? [] : [released])];
+  return [...((isQuick && quickVariants) || own), ...(isFurtherRound ? [] : further)];
 }
 
 /**

@@ -29,7 +29,7 @@ export default {
     races,
     job,
   },
-  unreleased: ['sid-rooms', 'member-rules'],
+  unreleased: { '0.4.0': ['sid-rooms', 'member-rules'] },
   random,
   checks: { members, 'member-rules': memberRules },
   connect,

@@ -16,7 +16,7 @@ def manager_of(is_async: bool, write_only: bool = False, **ours: Any) -> Any:
     return (AsyncSwitchboardManager if is_async else SwitchboardManager)(
         os.environ["SWITCHBOARD_APIS"],
         key=os.environ["SWITCHBOARD_KEY"],
-        lease=int(os.environ["LEASE_MS"]) / 1000,
+        lease=int(os.environ["LEASE_MS"]) / 1000 if os.environ["TIMEOUTS"] == "patient" else None,
         write_only=write_only,
         targeted=os.environ["TARGETED"].split(),
         on_error=lambda error: print("LOSS", error, file=sys.stderr, flush=True),

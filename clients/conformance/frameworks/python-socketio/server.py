@@ -35,7 +35,8 @@ OPTIONS = {"namespaces": NAMESPACES, "ping_interval": 3600, "ping_timeout": 3600
 HOST, _, PORT = os.environ["LISTEN"].rpartition(":")
 
 # On a busy machine, packets would overtake their joins.
-vars(peers).update(JOIN_WAIT=3600)
+if os.environ["TIMEOUTS"] == "patient":
+    vars(peers).update(JOIN_WAIT=3600)
 
 mode = AsyncMode() if IS_ASYNC else BlockingMode()
 sio: Any

@@ -43,7 +43,7 @@ export default {
     'odd-numbers': broadcasts.oddNumbers,
     'odd-rooms': broadcasts.oddRooms,
   },
-  unreleased: ['join-together', 'leave-all', 'odd-numbers', 'odd-rooms', 'members'],
+  unreleased: { '0.4.0': ['join-together', 'leave-all', 'odd-numbers', 'odd-rooms', 'members'] },
   random,
   checks: {
     users: directory.users,

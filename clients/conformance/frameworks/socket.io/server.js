@@ -83,11 +83,10 @@ async function switchboard() {
     // Only an error that counts messages is the report of a loss.
     onError: (/** @type {any} */ error) => console.error(`${error.body?.messages ? 'LOSS ' : ''}${error}`),
   };
+  const patient = { leaseMs: Number(LEASE_MS), requestsTimeout: NEVER_MS, joinWaitMs: NEVER_MS };
   const adapter = createAdapter({
     ...common,
-    leaseMs: Number(LEASE_MS),
-    requestsTimeout: NEVER_MS,
-    joinWaitMs: NEVER_MS,
+    ...(process.env.TIMEOUTS === 'patient' && patient),
     user: (/** @type {Socket} */ socket) => socket.handshake.auth.user,
     onMissed: (/** @type {Socket} */ socket) => socket.emit('missed'),
   });
