@@ -4,8 +4,6 @@
 //! watched changes add up to the final state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -37,7 +35,7 @@ async fn after_random_failures_everything_adds_up() {
     let (until, goal) = watch::channel(None);
     let watcher = tokio::spawn(follow(nodes.clone(), start, goal));
     let load = Load::start(&nodes, 2);
-    let clients = Clients::start(&cluster, CLIENTS);
+    let mut clients = Clients::start(&cluster, CLIENTS);
 
     let began = Instant::now();
     while began.elapsed() < TROUBLE {
@@ -126,7 +124,6 @@ struct Clients {
     tasks: JoinSet<()>,
     /// Connection id of each client, as the client knows it.
     ids: Vec<watch::Receiver<String>>,
-    stop: Arc<AtomicBool>,
 }
 
 impl Clients {
@@ -136,11 +133,9 @@ impl Clients {
             .values()
             .map(|gateway| gateway.address("clients").to_owned())
             .collect();
-        let stop = Arc::new(AtomicBool::new(false));
         let mut clients = Self {
             tasks: JoinSet::new(),
             ids: Vec::new(),
-            stop,
         };
         for client in 0..count {
             let (tell, id) = watch::channel(String::new());
@@ -151,11 +146,10 @@ impl Clients {
     }
 
     /// Waits until the directory shows every client under its known id, and a push reaches it.
-    async fn settle(&self, cluster: &Cluster) {
-        assert!(
-            !self.stop.load(Ordering::Relaxed) && self.tasks.len() == self.ids.len(),
-            "no client has given up"
-        );
+    async fn settle(&mut self, cluster: &Cluster) {
+        let ended = self.tasks.try_join_next();
+        assert!(ended.is_none(), "a client has given up: {ended:?}");
+
         let api = cluster.node(1).api();
         for (client, id) in self.ids.iter().enumerate() {
             eventually(
