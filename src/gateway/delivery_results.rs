@@ -205,16 +205,18 @@ impl Ticket {
         }
     }
 
-    /// Gives up the ticket of a message that was not written. Returns whether its sender learns
-    /// that. Otherwise the sender has stopped waiting, and the message stays for the client.
-    pub(super) fn withdraw(self) -> bool {
+    /// Gives up the ticket of a message that was not written. Returns whether its sender tries
+    /// elsewhere. The message stays for the client if it is a broadcast, or if its sender has
+    /// stopped waiting.
+    pub(super) fn withdraw(self, is_broadcast: bool) -> bool {
         let is_awaited = self.answers.settle(self.target, TargetStatus::Gone);
-        self.settle(if is_awaited {
+        let is_withdrawn = is_awaited && !is_broadcast;
+        self.settle(if is_withdrawn {
             TargetStatus::Gone
         } else {
             TargetStatus::Queued
         });
-        is_awaited
+        is_withdrawn
     }
 
     /// Whether nobody waits for the result any more, nor may ask for it again.
@@ -230,10 +232,11 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.answers.settle(self.target, self.status_on_drop);
+        // The progress comes first, because the sender may repeat the message at once.
         if let Some(progress) = &self.progress {
             progress.settle(self.status_on_drop);
         }
+        self.answers.settle(self.target, self.status_on_drop);
     }
 }
 
@@ -302,6 +305,11 @@ impl Progress {
             stage.status.unwrap_or(TargetStatus::Timeout),
             stage.reply(Ack::Client),
         )
+    }
+
+    /// Whether the message has left its outbox without being written or kept.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.stage().status == Some(TargetStatus::Gone)
     }
 
     /// Records that the message is in the socket, and that its client has not acknowledged it yet.

@@ -687,17 +687,16 @@ impl Outbox {
         // The replay buffer has dropped the oldest ones.
         let first = first + (sent.messages - tails.len()) as u64;
 
-        let mut awaited = Vec::new();
+        let mut withdrawn = Vec::new();
         for InFlightTicket { seq, ticket, .. } in sent.tickets {
-            if seq < first || ticket.withdraw() {
-                awaited.push(seq);
+            if seq >= first && ticket.withdraw(tails[(seq - first) as usize].is_shared()) {
+                withdrawn.push(seq);
             }
         }
 
-        // A sender that still waits tries elsewhere, unless its message is a broadcast.
         let others: Vec<_> = (first..)
             .zip(tails)
-            .filter(|(seq, tail)| tail.is_shared() || !awaited.contains(seq))
+            .filter(|(seq, _)| !withdrawn.contains(seq))
             .collect();
         for (_, tail) in others.into_iter().rev() {
             self.prepend(Push::without_ticket(tail));
@@ -752,11 +751,11 @@ impl Outbox {
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
             let is_withdrawn = match push.ticket.take() {
-                Some(AckTicket { ticket, .. }) => ticket.withdraw(),
+                Some(AckTicket { ticket, .. }) => ticket.withdraw(push.tail.is_shared()),
                 None => false,
             };
 
-            let stays = (!is_withdrawn || push.tail.is_shared()) && !push.tail.is_volatile();
+            let stays = !is_withdrawn && !push.tail.is_volatile();
             if !stays {
                 queued.remove(push);
             }

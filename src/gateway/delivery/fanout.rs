@@ -48,7 +48,6 @@ pub(crate) struct PendingBroadcast {
     answers: Arc<PendingResults>,
     /// Targets; `None` for a connection that can't be written to now.
     ids: Arc<[Option<ConnectionId>]>,
-    message: Arc<Message>,
     /// Connections that the sender has excluded.
     excepted: u64,
     /// Detached clients for which the message waits.
@@ -464,7 +463,6 @@ pub(crate) async fn enter(
         .map(|(entry, queued)| PendingBroadcast {
             answers: entry.answers,
             ids: Arc::clone(&ids),
-            message: entry.message,
             excepted,
             queued,
         })
@@ -480,7 +478,6 @@ pub(crate) async fn result(
     let PendingBroadcast {
         answers,
         ids,
-        message,
         excepted,
         queued,
     } = broadcast;
@@ -507,7 +504,7 @@ pub(crate) async fn result(
 
         match status {
             TargetStatus::Written => written += 1,
-            _ => sockets.settled(&message, id, status),
+            _ => sockets.connection_context.metrics.targets(status, 1),
         }
         if status != TargetStatus::Written || written % COUNTED_AS_ONE == 0 {
             yielder.next().await;

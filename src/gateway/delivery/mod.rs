@@ -527,22 +527,23 @@ impl Sockets {
             None => return gone,
         };
 
+        // This takes the lock of the outbox, under which a withdrawn first copy is settled.
         let is_meant = handle.belongs_to(target.epoch)
             && (to.devices.is_empty() || to.devices.contains(&handle.client.device));
-        let is_repeated = || message.is_keyed && !self.remember(&message.id, &handle);
+        let metrics = &self.connection_context.metrics;
         if !to.may_wait {
             if is_meant && handle.record_miss_of(tail) {
                 return queued;
             }
-        } else if is_meant && (is_repeated() || handle.store(tail, message.keep_ms.into())) {
+        } else if is_meant && self.store_once(message, tail, &handle) {
             // A superseded client is no receiver: only one that has replaced itself returns.
             if handle.is_superseded() {
                 return gone;
             }
-            self.settled(message, target, TargetStatus::Queued);
+            metrics.targets(TargetStatus::Queued, 1);
             return queued;
         } else {
-            self.settled(message, target, TargetStatus::Gone);
+            metrics.targets(TargetStatus::Gone, 1);
             if is_meant {
                 handle.record_miss();
             }
@@ -558,16 +559,21 @@ impl Sockets {
         }
     }
 
-    /// Counts the result of one target. If the target is gone, a repetition of the message counts
-    /// as new.
-    pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
-        self.connection_context.metrics.targets(status, 1);
-        if status == TargetStatus::Gone && message.is_keyed {
+    /// Stores a message for a detached client, unless it is a repetition. Returns whether the
+    /// client has the message, or gets it at its resume.
+    fn store_once(&self, message: &Message, tail: &Arc<PushTail>, handle: &Handle) -> bool {
+        if message.is_keyed && !self.remember(&message.id, handle) {
+            return true;
+        }
+
+        let is_stored = handle.store(tail, message.keep_ms.into());
+        if message.is_keyed && !is_stored {
             self.connection_context
                 .keyed
                 .lock()
-                .forget(message, target.serial);
+                .forget(message, handle.serial());
         }
+        is_stored
     }
 
     /// Records a message with a key that waits for a detached client. Returns whether the message

@@ -56,9 +56,10 @@ impl Deliveries {
             Box::pin(named.wait_for(positions.clone(), deadline())).await;
         }
 
+        let metrics = &self.sockets.connection_context.metrics;
         let receipt = |(position, id): (usize, &ConnectionId)| {
             let mut receipt = Receipt::new(*id, named.status(position));
-            self.sockets.settled(&delivery.message, *id, receipt.status);
+            metrics.targets(receipt.status, 1);
             // An acknowledgement can arrive right after the timeout.
             if receipt.status == TargetStatus::Acked {
                 receipt.reply = named.reply(position);

@@ -4,6 +4,9 @@
 //! one is still on its way, or not acknowledged yet, the repetition waits for the same event. A key
 //! that comes with another body is refused.
 //!
+//! Only the fate of the first copy makes a message new again. The result of a repetition says
+//! nothing about that copy: it may have found the socket closed, or be meant for other devices.
+//!
 //! A client that resumes takes the entries of its old connection along, to any gateway. They keep
 //! their expiry, and leave the old connection, so a resume displaces no other entry.
 
@@ -58,7 +61,7 @@ impl KeyedMessagesOfApps {
         self.apps.get_mut(app).expect("it was just inserted")
     }
 
-    /// Removes a message that was not written after all. Only a topic names the app of a message.
+    /// Removes a first copy that its outbox has refused. Only a topic names the app of a message.
     pub(crate) fn forget(&mut self, message: &Message, serial: Serial) {
         let Some(topic) = &message.topic else {
             for keyed in self.apps.values_mut() {
@@ -203,7 +206,7 @@ impl KeyedMessages {
         None
     }
 
-    /// Removes a message that was not written after all.
+    /// Removes a first copy that its outbox has refused.
     pub(crate) fn forget(&mut self, message: &MessageId, serial: Serial) {
         self.taken.remove(&CopyKey::new(serial, id_digest(message)));
     }
@@ -340,9 +343,10 @@ impl Copies {
         self.by_connection.len()
     }
 
+    /// Progress of a copy that the client has, or may still get.
     fn get(&self, key: &CopyKey, now: Instant) -> Option<&Arc<Progress>> {
         let copy = self.by_connection.get(key)?;
-        (copy.expiry > now).then_some(&copy.progress)
+        (copy.expiry > now && !copy.progress.is_gone()).then_some(&copy.progress)
     }
 
     fn insert(&mut self, key: CopyKey, progress: Arc<Progress>, expiry: Instant) {
@@ -430,6 +434,24 @@ mod tests {
         assert!(is_new(&c, 1, false));
         tokio::time::advance(limits.remembered_for).await;
         assert!(is_new(&c, 1, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_withdrawn_message_is_new_again_unless_it_stays_for_the_client() {
+        let limits = PeerLimits::default();
+        let id = MessageId::from("m-k-a");
+        let now = Instant::now();
+
+        for is_broadcast in [false, true] {
+            let mut keyed = KeyedMessages::default();
+            let progress = Arc::default();
+            keyed.enter(&id, 1, &progress, now, &limits);
+            let ticket = PendingResults::new(1).ticket(0);
+            ticket.with_progress(Some(progress)).withdraw(is_broadcast);
+
+            let first = keyed.enter(&id, 1, &Arc::default(), now, &limits);
+            assert_eq!(first.is_some(), is_broadcast);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -224,3 +224,69 @@ async fn an_event_stream_gets_a_repeated_push_once() {
         assert_eq!(events.frame("push").await["data"], gateway);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repetition_that_finds_the_socket_closed_arrives_once() {
+    let mut cluster = Cluster::found(1);
+    let link = cluster.start_node_behind_link().await;
+    for gateway in ["gw-1", "gw-2"] {
+        let flags = ["--directory", &link.address, "--lease", "30s"];
+        cluster.start_gateway_with(gateway, &flags).await;
+    }
+    cluster.wait_ready().await;
+
+    let mut socket = enter(&cluster).await;
+    let api = cluster.node(1).api();
+    let to_connection = format!("/v1/connections/{}/push", socket.id);
+    let push_all = async || {
+        for ack in ["none", "written", "client"] {
+            let fields = json!({ "data": 1, "ttl_ms": 30_000, "ack": ack });
+            for route in ROUTES.into_iter().chain([&*to_connection]) {
+                push(&cluster, route, ack, fields.clone()).await;
+            }
+
+            let mut item = fields;
+            item["user"] = json!("alice");
+            let batch = json!({ "items": [item] });
+            let headers = [("idempotency-key", &*format!("batch {ack}"))];
+            let answer = cluster
+                .http
+                .send(Method::POST, &api, "/v1/push:batch", &headers, Some(&batch))
+                .await;
+            assert_eq!(answer.unwrap().status, 200);
+        }
+    };
+    let count = 18;
+    tokio::join!(push_all(), async {
+        for seq in 1..=count {
+            socket.frame("push").await;
+            socket.ack(seq).await;
+        }
+    });
+
+    // The directory still lists the connection, so the repetitions go there first.
+    let former = ResumePoint::of(&socket, count);
+    link.cut_off("gw-1");
+    socket.close_with(4200).await;
+    push_all().await;
+    assert_eq!(cluster.user(&api, "alice").await["online"], true);
+    link.heal();
+
+    let mut socket = come_back(&cluster, "gw-2", "alice", &former).await;
+    push_all().await;
+    expect_nothing_before(&cluster, &mut socket, count + 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repetition_for_other_devices_leaves_the_first_copy_known() {
+    let cluster = Cluster::start(1, 1).await;
+    let former = cut(&cluster, enter(&cluster).await, 0).await;
+    for devices in [json!([]), json!(["tv"]), json!([])] {
+        let fields = json!({ "ttl_ms": 30_000, "devices": devices });
+        push(&cluster, TO_ALICE, "once", fields).await;
+    }
+
+    let mut socket = come_back(&cluster, "gw-1", "alice", &former).await;
+    expect_pushes(&mut socket, &[(1, json!("once"))]).await;
+    expect_nothing_before(&cluster, &mut socket, 2).await;
+}
