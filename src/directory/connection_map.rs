@@ -123,6 +123,20 @@ impl ConnectionMap {
         }
     }
 
+    /// Number of a user's connections in the sessions that `counts` selects. This visits none of
+    /// the connections of a user who has many.
+    pub fn count_of(&self, user: &str, counts: impl Fn(Epoch) -> bool) -> usize {
+        let Some(of_user) = self.users.get(hash_of(user), user, &self.pages) else {
+            return 0;
+        };
+
+        of_user
+            .counts_by_session()
+            .filter(|(epoch, _)| counts(*epoch))
+            .map(|(_, count)| count)
+            .sum()
+    }
+
     /// Sessions with connections of a user, in order.
     pub fn epochs_of(&self, user: &str) -> Vec<Epoch> {
         self.epochs_by_hash(hash_of(user), user)
@@ -210,6 +224,10 @@ mod tests {
                 assert_eq!(bulk.remove(*id), single.remove(*id));
             }
             assert!(bulk.scan(epoch, None).eq(single.scan(epoch, None)));
+            for user in ["user-1", "user-1000", "nobody"] {
+                let listed = bulk.of_user(user, |id, _| (id.epoch != 2).then_some(id));
+                assert_eq!(bulk.count_of(user, |epoch| epoch != 2), listed.len());
+            }
             bulk.pages.check().unwrap();
             bulk.users.check(&bulk.pages).unwrap();
         }

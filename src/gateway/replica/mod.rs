@@ -327,6 +327,14 @@ impl Replica {
             .send_if_modified(|shown| std::mem::replace(shown, revision) != revision);
     }
 
+    /// Number of a user's connections. Guests share one user, so a list can have thousands.
+    pub(super) async fn count_of(&self, user: &str) -> Result<usize, FreshnessError> {
+        if let Some(count) = self.store.load().count_of(user) {
+            return Ok(count);
+        }
+        Ok(self.user(user).await?.value.len())
+    }
+
     /// Connections of a user, if the replica holds the user.
     fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let found = self.store.load().user(user);

@@ -89,6 +89,14 @@ impl Store {
         Some(self.at_revision(value))
     }
 
+    /// Number of a user's connections. `None` if the replica does not hold the user.
+    pub(super) fn count_of(&self, user: &str) -> Option<usize> {
+        let state = self.state.read();
+        let is_live = |epoch| state.sessions.contains_key(&epoch);
+        self.uses(user)
+            .then(|| state.connections.count_of(user, is_live))
+    }
+
     /// Connection with this id. The outer `None` means that the replica does not know whether it
     /// exists.
     pub(super) fn connection(

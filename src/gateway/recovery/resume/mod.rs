@@ -167,9 +167,9 @@ pub(crate) async fn find_resumable(
 async fn has_room_beside(replica: &Replica, user: &str, policy: Policy) -> bool {
     match policy {
         Policy::Multi { max, .. } => replica
-            .user(user)
+            .count_of(user)
             .await
-            .is_ok_and(|found| found.value.len() < usize::try_from(max).unwrap_or(usize::MAX)),
+            .is_ok_and(|count| count < usize::try_from(max).unwrap_or(usize::MAX)),
         Policy::NewestWins { .. } => true,
         Policy::OldestWins { .. } => false,
     }
