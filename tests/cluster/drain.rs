@@ -1,6 +1,7 @@
 //! Draining gateways: no push is lost, and no client that follows its goodbye is called offline.
 
 mod kept_alive;
+mod queries;
 mod without_urls;
 
 use std::collections::BTreeMap;

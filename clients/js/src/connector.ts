@@ -2,7 +2,7 @@
 
 import type { CloseInfo } from './channel.js';
 import type { Credentials } from './credentials.js';
-import { appOf } from './environment.js';
+import { withQuery } from './environment.js';
 import { SwitchboardError, toError } from './errors.js';
 import * as limits from './limits.js';
 import { type Link, openLink, PROBE } from './link.js';
@@ -51,8 +51,8 @@ export function createConnector(
   let turn = Math.floor(Math.random() * urls.length);
   /** URLs that a gateway has named. They are tried first. */
   let hints: string[] = [];
-  /** Parameter `app`, which the URLs from gateways lack. */
-  const app = appOf(urls);
+  /** Latest URL from the list. Its query also applies to the hints. */
+  let ownUrl = '';
 
   /** Connection attempt, from the request for a token until `welcome`. */
   let attempt: { _since: number; _link?: Link; _greeting?: { token: string | undefined } } | undefined;
@@ -153,11 +153,12 @@ export function createConnector(
 
   const nextUrl = (): string => {
     const hint = hints.shift();
-    if (hint) return app ? hint + (hint.includes('?') ? '&' : '?') + app : hint;
+    if (hint) return withQuery(hint, ownUrl);
 
     if (urls[turn % urls.length] === silentUrl) turn += 1;
     silentUrl = '';
-    return urls[turn++ % urls.length] ?? '';
+    ownUrl = urls[turn++ % urls.length] ?? '';
+    return ownUrl;
   };
 
   /** Returns the connection in use, if its gateway drains and it has brought calls. */
@@ -302,7 +303,8 @@ export function createConnector(
     const isReplaced = link === suspect && code === protocol.NO_PONG;
 
     const isRefused = code === protocol.UNAUTHORIZED || code === protocol.TOKEN_EXPIRED;
-    const mayHelp = isRefused && credentials._refused();
+    // The URL of a hint may lack the cookies of the client, or the headers of its proxy.
+    const mayHelp = isRefused && (credentials._refused() || (!wasServing && link._url !== ownUrl));
     const isRejected = goodbye ? !goodbye.reconnect : code >= 4000 && code < protocol.WITH_BACKOFF;
     // The client answers `hello` at once, unless the page was frozen.
     const isFinal = isRejected && code !== protocol.CONNECT_TIMEOUT;

@@ -68,3 +68,14 @@ function isRelative(url: string): boolean {
 export function appOf([url = '']: readonly string[]): string | undefined {
   return /[?&](app=[^&]*)/.exec(url)?.[1];
 }
+
+/** Adds the parameters of `own` to the URL of another gateway, except those that it has itself. */
+export function withQuery(hint: string, own: string): string {
+  // Besides the names of its parameters, this has only the start of the URL and empty texts.
+  const names = hint.split(/=[^&]*|[?&]/);
+
+  for (const pair of /\?(.*)/.exec(own)?.[1]?.split('&') ?? []) {
+    if (!names.includes(pair.split('=')[0] ?? '')) hint += (hint.includes('?') ? '&' : '?') + pair;
+  }
+  return hint;
+}

@@ -16,8 +16,8 @@ type Control =
   | { type: 'closed'; code: number; reason: string };
 
 export function openEventStream(request: typeof fetch, url: string, owner: ChannelOwner): Channel {
-  const [, path = '', query = ''] = /^ws([^?]*?)(?:\/ws)?\/?(?:\?(.*))?$/.exec(url) ?? [];
-  const address = `http${path}/sse`;
+  const [, path = '', query = ''] = /^ws([^?]*?)(?:\/ws)?\/?(\?.*)?$/.exec(url) ?? [];
+  const address = `http${path}/sse${query}`;
   const abort = new AbortController();
   let poster: Poster | undefined;
   let bytesMax = Infinity;
@@ -64,7 +64,7 @@ export function openEventStream(request: typeof fetch, url: string, owner: Chann
   const read = async (): Promise<CloseInfo> => {
     // A WebSocket has cookies, too. With a cache, a browser holds back a second request for a URL.
     const options = { signal: abort.signal, credentials: 'include', cache: 'no-store', headers: { accept: 'text/event-stream' } } as const;
-    const response = await request(`${address}?${query && `${query}&`}post=true&ids=false`, options);
+    const response = await request(`${address}${query ? '&' : '?'}post=true&ids=false`, options);
     const { status, headers, body } = response;
     if (status !== 200 || !body) return readRefusal(status, headers.get('retry-after'), () => response.text());
 

@@ -55,12 +55,47 @@ test('a draining gateway is left only when the next one has welcomed the client'
   assert.deepEqual(events, ['connecting 0', 'connected', 'push 1', 'push 2', 'resumed', 'push 3', 'push 4', 'push 5']);
 });
 
-test('a client stays in its app at another gateway', async () => {
-  await start({}, 'ws://one/ws?x=1&app=shop');
+test('a client keeps its query at other gateways', async () => {
+  const query = 'app=shop&tenant=a%26b+c&tag=1&tag=2&flag&next=/a?b=c';
+  await start({}, `ws://one/ws?${query}&gw=1`);
+  const urls = [
+    ['ws://two/ws', `ws://two/ws?${query}&gw=1`],
+    ['ws://one/live?gw=2', `ws://one/live?gw=2&${query}`],
+    [`ws://two/ws?${query}`, `ws://two/ws?${query}&gw=1`],
+  ];
+
+  for (const code of [4200, 4203, 4101]) {
+    for (const [redirect, expected] of urls) {
+      const old = latest();
+      await old.welcome();
+      await old.receive({ type: 'goodbye', code, reason: 'any', reconnect: true, after_ms: 0, redirect });
+      await old.end(code);
+      while (latest() === old) await pass(250);
+      assert.equal(latest().url, expected);
+    }
+  }
+});
+
+test('a redirect gets the query of the URL in use', async () => {
+  await start({}, ['ws://one/ws?key=1', 'ws://two/ws?key=2']);
   await latest().welcome();
-  await latest().receive({ type: 'goodbye', code: 4200, reason: 'drain', reconnect: true, after_ms: 800, redirect: 'ws://two/ws' });
-  await pass(800);
-  assert.equal(latest().url, 'ws://two/ws?app=shop');
+  await latest().receive({ type: 'goodbye', code: 4200, reason: 'drain', reconnect: true, after_ms: 0, redirect: 'ws://three/ws' });
+  await pass(0);
+  assert.deepEqual(sockets.map(({ url }) => url), ['ws://two/ws?key=2', 'ws://three/ws?key=2']);
+});
+
+test('only a refusal at its own URL ends a client', async () => {
+  const [client] = await start();
+  await latest().welcome();
+  await latest().receive({ type: 'goodbye', code: 4200, reason: 'drain', reconnect: true, after_ms: 0, redirect: 'ws://two/ws' });
+  await pass(0);
+
+  await latest().end(4001);
+  await pass(250);
+  assert.deepEqual([client.state, latest().url], ['connected', 'ws://one/ws']);
+
+  await latest().end(4001);
+  assert.equal(client.state, 'disconnected');
 });
 
 test('a loss during a move is reported only if the move fails', async () => {

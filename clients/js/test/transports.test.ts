@@ -44,6 +44,20 @@ test('the address of the stream follows from that of the WebSocket', async () =>
   for (const transports of [[], ['ws' as Transport]]) await assert.rejects(start({ transports }), TypeError);
 });
 
+test('a stream and its posts keep the query after a redirect', async () => {
+  network.hasStreams = true;
+  await start(SSE, 'ws://one/ws?tenant=acme');
+  await hello();
+  await welcome();
+  await emit({ type: 'goodbye', code: 4200, reason: 'drain', reconnect: true, after_ms: 0, redirect: 'ws://two/live/ws?gw=2' });
+  await pass(0);
+  await hello();
+
+  const url = 'http://two/live/sse?gw=2&tenant=acme';
+  assert.equal(network.streams.at(-1)?.url, `${url}&post=true&ids=false`);
+  assert.equal(network.posts.at(-1)?.url, url);
+});
+
 test('a refused or hanging upgrade leads to a stream, and a later reconnect back to a WebSocket', async () => {
   network.hasStreams = true;
   for (const block of [() => latest().end(1006), () => pass(2000)]) {
