@@ -4,15 +4,18 @@
 //! *Clients stay online on the way.* At the rate of the plan, the gateway sends each client a
 //! `goodbye` frame with a time to reconnect, and the URL of another gateway if one has a URL. The
 //! connection stays registered, and the gateway keeps serving it until the client closes the
-//! socket, has arrived elsewhere, or has exceeded a grace period. Only then the socket stops; the
+//! socket, has resumed elsewhere, or has exceeded a grace period. Only then the socket stops; the
 //! unregistration is committed, and the close frame follows. At the deadline of the drain the
 //! gateway closes all remaining clients at once. If no other gateway accepts clients, the close
 //! follows each `goodbye` directly.
 //!
-//! *A process that ends* also waits until the new gateways of its clients have fetched the replay
-//! buffers, see `table::draining`. Without another gateway that accepts clients, or without a
-//! leader that registers them there, nobody can fetch a replay buffer: the process then closes its
-//! clients and forgets them.
+//! Only a resume token shows that a client has moved. A new connection with the same user and
+//! device may be that of another tab or guest.
+//!
+//! *A process that ends* also waits for its detached clients, whether they left before the drain or
+//! in it, until their new gateways have fetched the replay buffers. Without another gateway that
+//! accepts clients, or without a leader that registers them there, nobody can fetch a replay
+//! buffer: the process then closes its clients and forgets them.
 //!
 //! *Session streams* are asked to move, and are served until they have. No deadline of a drain
 //! closes one, because all users of its server would go offline. A process that ends waits for its
@@ -37,8 +40,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::redirects::Redirects;
 use crate::connection::handle::Handle;
 use crate::driver::Driver;
+use crate::recovery::detached::{ClientLocation, FormerClient};
 use crate::session::registrar::RegistrarCommand;
 
 /// Interval between groups of `goodbye` frames. Short, so that a rate is a steady stream without
@@ -135,34 +140,94 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
 /// before the deadline.
 pub(super) async fn drain_clients(driver: &Driver, plan: &DrainPlan) -> bool {
     let deadline = Deadline::after(Duration::from_millis(plan.deadline_ms));
+    driver.admission.refuse_clients(plan);
     by_deadline(driver, deadline, evict_clients(driver, plan)).await
 }
 
-/// Drains the gateway because its process ends. Returns whether, before the deadline, all clients
-/// have left, are unregistered, and need nothing more from this process.
-pub(super) async fn drain_for_shutdown(
-    driver: &Driver,
-    plan: &DrainPlan,
-    deadline: Deadline,
-) -> bool {
-    let done = async {
+/// Drains the gateway because its process ends. Returns when all clients have left, are
+/// unregistered and need nothing more from this process, or at the deadline.
+pub(super) async fn drain_for_shutdown(driver: &Driver, plan: &DrainPlan, deadline: Deadline) {
+    let redirects = &driver.admission.redirects;
+    let had_peers = redirects.has_peers();
+    driver.admission.refuse_clients(plan);
+
+    let all_left = async {
+        // Without the mark, clients still need most of the time to move.
+        let within = driver.peers.settings.ask.min(deadline.left() / 4);
+        let _ = Deadline::after(within).limit(marked(driver)).await;
         evict_clients(driver, plan).await;
         unregistered(driver).await;
-
-        while driver.table().draining.awaits_clients() {
-            sleep(TICK).await;
-        }
         streams_left_or_stranded(driver).await;
-
-        if driver.table().detached().len() > 0 {
-            sleep(LAST_ANSWERS).await;
-        }
     };
-
     tokio::select! {
-        done = by_deadline(driver, deadline, done) => done,
+        _ = by_deadline(driver, deadline, all_left) => {}
         never = close_stranded(driver) => match never {},
     }
+
+    if had_peers || redirects.has_peers() {
+        tokio::select! {
+            _ = deadline.limit(detached_resumed(driver)) => {}
+            () = stranded(driver, Redirects::has_peers) => {}
+        }
+    }
+
+    let detached = driver.table().detached();
+    if detached.len() > 0 {
+        sleep(LAST_ANSWERS).await;
+    }
+    if let clients @ 1.. = detached.unresumed().len() {
+        tracing::info!(
+            clients,
+            "disconnected clients have not resumed; their replay buffers are dropped"
+        );
+    }
+}
+
+/// Waits for the drain mark, if clients are about to move. Before it, their connections here count
+/// against the limits and policies at their next gateways.
+async fn marked(driver: &Driver) {
+    if driver.table().is_empty() || !driver.admission.redirects.has_others() {
+        return;
+    }
+
+    let mut drains = driver.replica().follow_drains();
+    tokio::select! {
+        _ = drains.wait_for(|drains| drains.contains_key(&*driver.peers.settings.id)) => {}
+        () = stranded(driver, Redirects::has_others) => {}
+    }
+}
+
+/// Waits until no detached client is expected at another gateway.
+async fn detached_resumed(driver: &Driver) {
+    // During a wait, a message or a resume may come for a client that the round has passed.
+    let mut has_waited = true;
+    while has_waited {
+        has_waited = false;
+        for client in driver.table().detached().unresumed() {
+            while is_expected(driver, &client).await {
+                has_waited = true;
+                sleep(TICK).await;
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+}
+
+/// Whether a detached client is worth waiting for.
+async fn is_expected(driver: &Driver, client: &FormerClient) -> bool {
+    let handle = match &client.location {
+        ClientLocation::Here(handle) if handle.may_resume() => handle,
+        _ => return false,
+    };
+    if driver.now_ms() < client.expected_until_ms
+        || handle.awaits_hand_over()
+        || handle.has_waiting()
+    {
+        return true;
+    }
+
+    // A drained client that has closed its socket may have started over, unless it is offline.
+    handle.is_drained() && matches!(driver.replica().count_of(&client.user).await, Ok(0))
 }
 
 /// Waits until no session stream remains, and logs when the streams have nowhere to go.
@@ -234,10 +299,8 @@ async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Outp
     is_done
 }
 
-/// Refuses new clients, tells all others to leave, and waits until all sockets are closed.
+/// Tells all clients to leave, and waits until all sockets are closed.
 async fn evict_clients(driver: &Driver, plan: &DrainPlan) {
-    driver.admission.refuse_clients(plan);
-
     let open = driver.admission.connection_limit.taken();
     tracing::info!(
         open,
@@ -285,15 +348,23 @@ async fn unregistered(driver: &Driver) {
 
 /// Closes draining clients that have no other gateway to go to.
 async fn close_stranded(driver: &Driver) -> Infallible {
-    let mut had_place = Instant::now();
     loop {
-        sleep(TICK).await;
-        if driver.peers.lease.is_held() && driver.admission.redirects.has_others() {
-            had_place = Instant::now();
-        } else if had_place.elapsed() >= STRANDED_AFTER {
-            for handle in &driver.table().draining.give_up() {
-                handle.close_drained();
+        stranded(driver, Redirects::has_others).await;
+        for handle in driver.table().all() {
+            if handle.is_drained() {
+                handle.close(CloseCode::Drain);
             }
+        }
+    }
+}
+
+/// Waits until clients have lacked a leader, or a place at another gateway, for [`STRANDED_AFTER`].
+async fn stranded(driver: &Driver, has_place: fn(&Redirects) -> bool) {
+    let mut had_place = Instant::now();
+    while had_place.elapsed() < STRANDED_AFTER {
+        sleep(TICK).await;
+        if driver.peers.lease.is_held() && has_place(&driver.admission.redirects) {
+            had_place = Instant::now();
         }
     }
 }

@@ -526,14 +526,10 @@ impl Parts {
         let mut tasks = JoinSet::new();
         tasks.spawn(registrar.run(rest()));
         tasks.spawn(keep_resolving(directory.clone(), rest()));
-        let owner = replica::Owner {
-            gateway: settings.id.as_str().into(),
-            is_draining: driver.table().draining.follow(),
-        };
         tasks.spawn(replica::follow(
             replica,
             directory.clone(),
-            owner,
+            settings.id.as_str().into(),
             news,
             rest(),
         ));
@@ -670,7 +666,7 @@ async fn end_in_order(
     };
     tokio::select! {
         () = announced => {}
-        _ = drain::drain_for_shutdown(driver, &plan, drained_by) => {}
+        () = drain::drain_for_shutdown(driver, &plan, drained_by) => {}
     }
 
     // A sender that lives repeats the pushes that outlast the drain.

@@ -1,5 +1,6 @@
 //! Draining gateways: no push is lost, and no client that follows its goodbye is called offline.
 
+mod absent_clients;
 mod kept_alive;
 mod queries;
 mod without_urls;

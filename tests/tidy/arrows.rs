@@ -160,7 +160,10 @@ pub(crate) const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
             "upstream",
         ],
     ),
-    ("drain", &["connection", "driver", "session"]),
+    (
+        "drain",
+        &["admission", "connection", "driver", "session", "table"],
+    ),
     (
         "protocol",
         &[

@@ -57,6 +57,13 @@ impl Redirects {
             .any(|session| session.addresses.peer.is_some() || web_socket_url(session).is_some())
     }
 
+    /// Whether our clients can resume at another gateway. A custom one fetches no replay buffers.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.others()
+            .iter()
+            .any(|session| session.addresses.peer.is_some())
+    }
+
     /// URLs of gateways that accept clients: of those named, or of all others if there are no
     /// names.
     pub(crate) fn urls(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {

@@ -473,11 +473,6 @@ impl Handle {
         self.outbox().drain_close_ms().is_some()
     }
 
-    /// Closes the connection of a drained client.
-    pub(crate) fn close_drained(&self) {
-        self.close(CloseCode::Drain);
-    }
-
     /// Closes the connection. The first reason counts, unless a later one stops it at once.
     pub(crate) fn close(&self, reason: impl Into<CloseReason>) {
         self.change(|outbox| outbox.close(reason.into()));

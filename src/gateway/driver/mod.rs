@@ -31,7 +31,6 @@ use switchboard_runtime::clock;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::close::CloseCode;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::admission::Admission;
 use crate::connection::close_reason::CloseReason;
@@ -39,6 +38,7 @@ use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::timer_wheel::TimerWheel;
 use crate::metrics::GatewayMetrics;
 use crate::peers::context::PeerContext;
+use crate::recovery::detached::ResumeWindow;
 use crate::replica::Replica;
 use crate::session::registrar::RegistrarCommand;
 use crate::settings::ClientLimits;
@@ -52,7 +52,7 @@ pub(crate) use newcomer::{Arrival, Newcomer};
 pub(crate) use protocol::{Protocol, Step};
 
 /// Delay in milliseconds until a client that closed its socket properly is unsubscribed from its
-/// topics. Such a client may reconnect at once.
+/// topics. Such a client may reconnect at once, or in a drain at the time that it was given.
 const LINGER_MS: u64 = 3000;
 
 /// State that the life cycles of all connections share.
@@ -171,16 +171,30 @@ impl Driver {
             return;
         }
 
+        let returns_ms = handle.drain_move_ms().unwrap_or_default().max(now_ms);
+        let linger_until_ms = returns_ms.saturating_add(LINGER_MS).min(until_ms);
+        let has_lost_place = handle
+            .close_reason()
+            .is_some_and(|reason| reason.code == CloseCode::Superseded);
+        let window = ResumeWindow {
+            until_ms,
+            expected_until_ms: if resume_policy == ResumePolicy::Yes && !has_lost_place {
+                until_ms
+            } else {
+                linger_until_ms
+            },
+        };
+
         let detached = self.table().detached();
         // This comes before the end of the socket, so that a sender always finds the client in one
         // of the two places.
-        for forgotten in detached.enter(handle, until_ms, self.limits().connections_max) {
+        for forgotten in detached.enter(handle, window, self.limits().connections_max) {
             self.table().subscriptions().leave(forgotten);
         }
 
         handle.stop(Some(until_ms));
         if resume_policy == ResumePolicy::WithoutTopics {
-            detached.leaves_topics(handle.serial(), now_ms + LINGER_MS.min(window_ms));
+            detached.leaves_topics(handle.serial(), linger_until_ms);
         }
     }
 
@@ -227,22 +241,12 @@ impl Driver {
             handle.close(close_reason);
             return;
         }
-        if handle.is_drained() || handle.is_ending() {
-            return;
-        }
-
-        // This comes first, so that the gateway notices a client that reconnects immediately.
-        self.table()
-            .draining
-            .add(handle, Instant::now() + close_reason.after);
 
         let close_ms = move_ms.saturating_add(clock::millis(grace));
         if handle.drain(close_reason, move_ms..close_ms) {
             self.metrics().sent_away();
             // A second entry in the timer wheel, which closes the client when its grace is over.
             self.wheel.add(Arc::clone(handle), self.now_ms());
-        } else {
-            self.table().draining.remove(handle);
         }
     }
 }

@@ -39,15 +39,25 @@ struct State {
     /// has the empty id.
     by_app: BTreeMap<String, VecDeque<Expiry>>,
     /// End of the subscriptions of clients that closed their sockets themselves.
-    topics_due: VecDeque<Expiry>,
+    topics_due: BTreeSet<Expiry>,
 }
 
 /// Entry of a queue of deadlines.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Expiry {
     /// Milliseconds since the gateway started.
     at_ms: u64,
     serial: Serial,
+}
+
+/// Times of a client that detaches, in milliseconds since the gateway started.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ResumeWindow {
+    /// End of the time in which the client may resume.
+    pub(crate) until_ms: u64,
+    /// End of the time in which the client is likely to. It comes early for a client that has
+    /// closed its socket properly, or has lost its place to another one.
+    pub(crate) expected_until_ms: u64,
 }
 
 /// Client whose connection here has ended.
@@ -56,6 +66,8 @@ pub(crate) struct FormerClient {
     pub(crate) serial: Serial,
     pub(crate) user: Arc<str>,
     pub(crate) location: ClientLocation,
+    /// See [`ResumeWindow`]; 0 after a resume.
+    pub(crate) expected_until_ms: u64,
 }
 
 /// Location of a client that has or had a connection here.
@@ -68,9 +80,14 @@ pub(crate) enum ClientLocation {
 }
 
 impl DetachedClients {
-    /// Adds a client that may resume until `until_ms`, unless it has resumed already. Beyond `max`
+    /// Adds a client that may resume in this window, unless it has resumed already. Beyond `max`
     /// detached clients, the app with the most loses its oldest; returns their serials.
-    pub(crate) fn enter(&self, handle: &Arc<Handle>, until_ms: u64, max: usize) -> Vec<Serial> {
+    pub(crate) fn enter(
+        &self,
+        handle: &Arc<Handle>,
+        window: ResumeWindow,
+        max: usize,
+    ) -> Vec<Serial> {
         let state = &mut *self.state.lock();
         let serial = handle.serial();
         if state.clients.contains_key(&serial) {
@@ -95,13 +112,14 @@ impl DetachedClients {
             serial,
             user: Arc::clone(user),
             location: ClientLocation::Here(Arc::clone(handle)),
+            expected_until_ms: window.expected_until_ms,
         });
         state
             .by_app
             .entry(scope::app_of(user).unwrap_or_default().to_owned())
             .or_default()
             .push_back(Expiry {
-                at_ms: until_ms,
+                at_ms: window.until_ms,
                 serial,
             });
         forgotten
@@ -127,6 +145,7 @@ impl DetachedClients {
             serial,
             user: user.into(),
             location: ClientLocation::Moved(to),
+            expected_until_ms: 0,
         });
     }
 
@@ -135,7 +154,7 @@ impl DetachedClients {
         self.state
             .lock()
             .topics_due
-            .push_back(Expiry { at_ms, serial });
+            .insert(Expiry { at_ms, serial });
     }
 
     /// Location of the client that had this connection.
@@ -200,6 +219,17 @@ impl DetachedClients {
         serials
     }
 
+    /// All clients that have not resumed, in no order.
+    pub(crate) fn unresumed(&self) -> Vec<FormerClient> {
+        let state = self.state.lock();
+        state
+            .clients
+            .values()
+            .filter(|client| matches!(client.location, ClientLocation::Here(_)))
+            .cloned()
+            .collect()
+    }
+
     /// Number of entries.
     pub(crate) fn len(&self) -> usize {
         self.state.lock().clients.len()
@@ -228,7 +258,11 @@ impl DetachedClients {
         let is_due = |entry: &mut Expiry| entry.at_ms <= now_ms;
 
         let mut leaving = Vec::new();
-        while let Some(Expiry { serial, .. }) = state.topics_due.pop_front_if(is_due) {
+        while let Some(&Expiry { at_ms, serial }) = state.topics_due.first()
+            && at_ms <= now_ms
+        {
+            state.topics_due.pop_first();
+
             // The subscriptions of a client that was removed have ended already.
             let is_awaited = state
                 .detached(serial)

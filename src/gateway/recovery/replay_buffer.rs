@@ -208,6 +208,11 @@ impl ReplayBuffer {
             .any(|stored| stored.id() == tail.id())
     }
 
+    /// Whether a message waits for the client, and has not expired.
+    pub(crate) fn has_waiting(&self, now_ms: u64) -> bool {
+        self.waiting.iter().any(|(_, until_ms)| now_ms < *until_ms)
+    }
+
     /// Records that a push for the client was not kept.
     pub(crate) fn record_miss(&mut self) {
         self.has_miss = true;

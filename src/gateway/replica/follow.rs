@@ -190,10 +190,9 @@ impl WatchFollower {
     }
 
     /// Lets the node leave out the changes that a partial replica of this gateway does not need.
-    /// `None` asks for all changes.
-    pub(super) fn filter(&mut self, gateway: Option<Arc<str>>) {
+    pub(super) fn filter(&mut self, gateway: Arc<str>) {
         if self.replica.users_max.is_some() {
-            self.outgoing.push_back(WatchRequest::Filter(gateway));
+            self.outgoing.push_back(WatchRequest::Filter(Some(gateway)));
         }
     }
 

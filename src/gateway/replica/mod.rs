@@ -44,7 +44,7 @@ use store::{Store, Writer};
 pub use testing::LoneReplica;
 use topics::HeldTopics;
 pub(super) use topics::MemberChange;
-pub(super) use watcher::{Owner, follow};
+pub(super) use watcher::follow;
 
 use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;
@@ -288,6 +288,33 @@ impl Replica {
             url: Some(url.into()),
             ..Default::default()
         };
+        self.load_session(epoch, gateway, addresses);
+    }
+
+    /// Shows the drain mark of `gw-1`, and `gw-2` as a gateway at which clients can resume.
+    #[cfg(test)]
+    pub(super) fn load_shutdown(&self) {
+        let addresses = switchboard_directory::GatewayAddresses {
+            peer: Some("127.0.0.1:0".into()),
+            ..Default::default()
+        };
+        self.load_session(1, "gw-2", addresses);
+
+        let mark = switchboard_directory::DrainMark {
+            since: 1,
+            session: None,
+            plan: switchboard_directory::DrainPlan::default(),
+        };
+        self.publish_drains(&Arc::new([("gw-1".into(), mark)].into()));
+    }
+
+    #[cfg(test)]
+    fn load_session(
+        &self,
+        epoch: Epoch,
+        gateway: &str,
+        addresses: switchboard_directory::GatewayAddresses,
+    ) {
         let session = Session {
             gateway: gateway.into(),
             nonce: "n".into(),

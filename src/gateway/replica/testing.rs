@@ -41,7 +41,7 @@ impl LoneReplica {
     /// can't go on.
     pub fn open(&mut self, version: u8, gateway: &str) -> bool {
         let goes_on = self.follower.open(version).is_ok();
-        self.follower.filter(Some(gateway.into()));
+        self.follower.filter(gateway.into());
         goes_on
     }
 

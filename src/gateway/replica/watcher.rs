@@ -7,7 +7,6 @@ use std::time::Duration;
 use switchboard_peer::{Directory, WatchStream};
 use switchboard_push::view::View;
 use switchboard_runtime::random;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -32,23 +31,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// Longest such pause.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Gateway of a replica.
-#[derive(Debug)]
-pub(crate) struct Owner {
-    pub(crate) gateway: Arc<str>,
-    /// A draining gateway needs all changes, to see its clients arrive elsewhere.
-    pub(crate) is_draining: watch::Receiver<bool>,
-}
-
-impl Owner {
-    fn filter(&mut self) -> Option<Arc<str>> {
-        (!*self.is_draining.borrow_and_update()).then(|| Arc::clone(&self.gateway))
-    }
-}
-
 async fn run(
     follower: &mut WatchFollower,
-    owner: &mut Owner,
+    gateway: &Arc<str>,
     mut watch: WatchStream,
 ) -> Result<(), WatchEnd> {
     let lost = |error: std::io::Error| WatchEnd::Node(error.to_string());
@@ -56,7 +41,7 @@ async fn run(
     let node = watch.stamper();
 
     follower.open(watch.version())?;
-    follower.filter(owner.filter());
+    follower.filter(Arc::clone(gateway));
     follower.stamp(true);
 
     let mut beat = std::pin::pin!(sleep(STAMP_AFTER));
@@ -91,7 +76,6 @@ async fn run(
                 beat.as_mut().reset(Instant::now() + 2 * STAMP_AFTER);
             }
             () = replica.requests.added.notified() => {}
-            Ok(()) = owner.is_draining.changed() => follower.filter(owner.filter()),
             () = replica.wanted.notified(), if follower.may_stamp() => follower.stamp(true),
             () = replica.reachability.read_is_due(), if follower.may_stamp() => {
                 follower.stamp(true);
@@ -107,7 +91,7 @@ async fn run(
 pub(crate) async fn follow(
     replica: Arc<Replica>,
     directory: Directory,
-    mut owner: Owner,
+    gateway: Arc<str>,
     on_news: impl Fn(WatchNews<'_>) + Send + Sync + 'static,
     stop: CancellationToken,
 ) {
@@ -121,7 +105,7 @@ pub(crate) async fn follow(
             match directory.open_watch(follower.begin(), true).await {
                 Ok(watch) => {
                     let node = watch.node().to_owned();
-                    let ended = run(&mut follower, &mut owner, watch).await;
+                    let ended = run(&mut follower, &gateway, watch).await;
                     let why = ended
                         .err()
                         .map_or_else(String::new, |ended| ended.to_string());

@@ -55,18 +55,11 @@ impl DirectoryEventHandler {
 
     /// Handles changes that the watch shows. Repeated changes have no effect.
     pub(crate) fn handle_events(&self, events: &[Event]) {
-        let epoch = self.lease.epoch();
-        for event in events {
-            if let Event::Opened { id, connection, .. } = event
-                && Some(id.epoch) != epoch
-            {
-                let draining = &self.table.draining;
-                for handle in &draining.arrived(&connection.user, &connection.device) {
-                    handle.close_drained();
-                }
-            }
+        let Some(epoch) = self.lease.epoch() else {
+            return;
+        };
 
-            let Some(epoch) = epoch else { continue };
+        for event in events {
             match event {
                 Event::Opened { id, connection, .. } if id.epoch == epoch => {
                     self.granted(*id, connection)

@@ -15,7 +15,7 @@ use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
 use crate::recovery::detached::DetachedClients;
 use crate::recovery::late_broadcasts::LateBroadcasts;
-use draining::DrainingClients;
+use draining::DrainFlag;
 use members::OtherUsers;
 use subscriptions::Subscriptions;
 
@@ -31,7 +31,7 @@ pub(super) struct ConnectionTable {
     successors: HashMap<Serial, Arc<Handle>, Hashing>,
     /// All sessions that this process has had. A serial names the same client in each of them.
     pub(super) epochs: HashSet<Epoch, Hashing>,
-    pub(super) draining: DrainingClients,
+    pub(super) draining: DrainFlag,
     subscriptions: Subscriptions,
     detached: DetachedClients,
     late_broadcasts: LateBroadcasts,
@@ -197,7 +197,6 @@ impl ConnectionTable {
         }
 
         self.late_broadcasts.expire(now_ms);
-        self.draining.expire();
     }
 
     /// The serials of all clients of an app, ascending: each client counts once.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{MemberWatch, put_rule, until_users};
-use crate::harness::{Cluster, Socket, eventually, patience, scaled};
+use crate::harness::{Cluster, Socket, eventually, let_pass, patience, scaled};
 
 const ARRIVAL: [&str; 2] = ["topic.occupied room:1", "member.joined room:1 alice"];
 const DEPARTURE: [&str; 2] = ["member.left room:1 alice", "topic.vacated room:1"];
@@ -84,6 +84,26 @@ async fn resumes_and_a_stop_are_no_departures_and_leave_nothing_behind() {
 
     alice.close().await;
     watch.expect(&["member.left room:1 alice"]).await;
+}
+
+#[tokio::test]
+async fn a_reload_during_a_stop_is_no_departure() {
+    let mut cluster = Cluster::start(1, 1).await;
+    cluster.start_gateway_with("gw-2", &["--drain=60s"]).await;
+    cluster.wait_ready().await;
+    let api = &cluster.node(1).api();
+    put_rule(&cluster.http, api, "rooms", &["room:*"], Duration::ZERO).await;
+    let page = cluster.connect("gw-2", "alice&topics=room:1").await;
+    let mut watch = MemberWatch::open(&cluster.http, api, "").await;
+
+    let welcome = page.greeting.clone();
+    page.close_with(4200).await;
+    cluster.gateway("gw-2").terminate();
+    let_pass(Duration::from_secs(3), "the page loads").await;
+
+    let _page = resume(&cluster, "gw-1", &welcome).await;
+    assert_eq!(cluster.gateways.get_mut("gw-2").unwrap().ended().await, 0);
+    expect_no_event(&cluster, "gw-1", &mut watch).await;
 }
 
 #[tokio::test]

@@ -140,6 +140,16 @@ impl Handle {
         self.outbox().awaits_hand_over()
     }
 
+    /// Time from which a drained client should resume elsewhere.
+    pub(crate) fn drain_move_ms(&self) -> Option<u64> {
+        self.outbox().drain_move_ms()
+    }
+
+    /// Whether messages wait for a detached client.
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.outbox().has_waiting(self.context.now_ms())
+    }
+
     /// Returns the messages after `seq` and the state of a client that is back on another socket,
     /// and closes this connection.
     pub(crate) fn hand_over(&self, seq: u64) -> (Missed, ClientState) {

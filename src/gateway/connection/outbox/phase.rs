@@ -93,6 +93,11 @@ impl DrainNotice {
         }
     }
 
+    /// Time from which the client should move.
+    pub(super) fn move_ms(&self) -> u64 {
+        self.grace_ms.start
+    }
+
     /// Whether the client may be opening its next connection.
     pub(super) fn is_due(&self, now_ms: u64) -> bool {
         now_ms >= self.grace_ms.start

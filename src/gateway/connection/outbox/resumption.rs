@@ -310,6 +310,18 @@ impl Outbox {
         self.replay.buffer().is_some_and(|buffer| buffer.is_awaited)
     }
 
+    /// Time from which a drained client should resume elsewhere.
+    pub(crate) fn drain_move_ms(&self) -> Option<u64> {
+        self.drain.as_ref().map(|drain| drain.move_ms())
+    }
+
+    /// Whether messages wait for a detached client.
+    pub(crate) fn has_waiting(&self, now_ms: u64) -> bool {
+        self.replay
+            .buffer()
+            .is_some_and(|buffer| buffer.has_waiting(now_ms))
+    }
+
     /// State that follows the client to its next connection.
     pub(crate) fn client_state(&self, now_ms: u64) -> ClientState {
         let has_missed = self

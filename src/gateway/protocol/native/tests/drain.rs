@@ -45,7 +45,7 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn one_that_is_told_to_leave_is_served_until_it_has_come_back_elsewhere() {
+async fn a_drained_client_is_served_beside_a_new_connection_of_its_user_and_device() {
     let bench = Bench::start(|settings| settings.clients.drain_grace = LONG).await;
     let elsewhere = bench.world.open_session_of("gw-2", 1);
     let (mut client, serial) = bench.welcomed("alice").await;
@@ -67,42 +67,16 @@ async fn one_that_is_told_to_leave_is_served_until_it_has_come_back_elsewhere() 
     bench
         .world
         .register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
-    let close = client.frame().await.unwrap();
-    assert_eq!(
-        (close.0, &close.1[..2]),
-        (CLOSE, &4200_u16.to_be_bytes()[..]),
-        "its goodbye was said before"
-    );
-    client.send(CLOSE, &4200_u16.to_be_bytes()).await;
+    assert_eq!(bench.pushed(serial).await, [TargetStatus::Written]);
+    client.expect("push").await;
+
+    client.send(CLOSE, &1000_u16.to_be_bytes()).await;
+    assert_eq!(client.frame().await.unwrap().0, CLOSE);
     assert!(
         draining.join_next().await.unwrap().unwrap(),
         "all have left"
     );
     bench.held(1).await;
-}
-
-#[tokio::test]
-async fn two_that_nobody_can_tell_apart_are_served_until_both_may_have_come_back() {
-    let bench = Bench::start(|settings| settings.clients.drain_grace = LONG).await;
-    let elsewhere = bench.world.open_session_of("gw-2", 1);
-    let (mut one, serial) = bench.welcomed("alice").await;
-    let (mut two, other) = bench.welcomed("alice").await;
-    let _draining = bench.drain(plan(0, LONG));
-    one.expect("goodbye").await;
-    two.expect("goodbye").await;
-    bench
-        .world
-        .register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
-    for serial in [serial, other] {
-        assert_eq!(bench.pushed(serial).await, [TargetStatus::Written]);
-    }
-    bench
-        .world
-        .register_elsewhere(elsewhere, 2, "alice", Policy::multi(16));
-    for mut client in [one, two] {
-        client.expect("push").await;
-        assert_eq!(client.frame().await.unwrap().0, CLOSE);
-    }
 }
 
 #[tokio::test]

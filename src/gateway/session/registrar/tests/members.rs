@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use switchboard_directory::{MemberCommand, MemberRule};
 
 use super::*;
+use crate::recovery::detached::ResumeWindow;
 
 impl Bench {
     fn change_rules(&self, command: MemberCommand) {
@@ -127,7 +128,11 @@ async fn a_detached_client_that_left_on_purpose_keeps_its_topic_and_is_no_member
         let client = bench.admit(user).await;
         bench.enter(&client, "room:1").await.unwrap();
         client.set_present(user == "lost");
-        bench.table.detached().enter(&client, u64::MAX, 10);
+        let window = ResumeWindow {
+            until_ms: u64::MAX,
+            expected_until_ms: u64::MAX,
+        };
+        bench.table.detached().enter(&client, window, 10);
         bench.unregister(client).await;
     }
     bench.idle().await;

@@ -11,11 +11,8 @@ use crate::drain;
 const MOMENT: Duration = Duration::from_millis(300);
 
 /// Drains the gateway as a process does that shuts down, while another gateway is available.
-fn end(bench: &Bench) -> JoinSet<bool> {
-    bench
-        .driver
-        .replica()
-        .load_gateway(1, "gw-2", "ws://gw-2/ws");
+fn end(bench: &Bench) -> JoinSet<()> {
+    bench.driver.replica().load_shutdown();
     let driver = Arc::clone(&bench.driver);
     let deadline = Deadline::after(Duration::from_secs(600));
     let plan = DrainPlan {
@@ -45,8 +42,8 @@ async fn a_gateway_that_ends_waits_until_its_last_client_has_resumed_elsewhere()
         .world
         .register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
     known.heard().await;
-    assert_eq!(known.client.frame().await.unwrap().0, CLOSE);
     known.client.send(CLOSE, &4200_u16.to_be_bytes()).await;
+    assert_eq!(known.client.frame().await.unwrap().0, CLOSE);
     bench.driver.admission.connection_limit.all_closed().await;
     assert!(
         timeout(MOMENT, ending.join_next()).await.is_err(),
@@ -54,35 +51,8 @@ async fn a_gateway_that_ends_waits_until_its_last_client_has_resumed_elsewhere()
     );
     let missed = bench.hand_over(&known, "gw-2", 1, 0).await;
     assert_eq!((missed.complete, missed.tails.len()), (true, 1));
-    assert!(
-        ending.join_next().await.unwrap().unwrap(),
-        "nobody is left to wait for"
-    );
-}
-
-#[tokio::test]
-async fn a_gateway_that_ends_does_not_wait_for_a_client_that_begins_anew_elsewhere() {
-    let bench = Bench::start(|_| {}).await;
-    let elsewhere = bench.world.open_session_of("gw-2", 1);
-    let (mut known, _) = bench.come("device=web").await;
-    let mut ending = end(&bench);
-    known.client.expect("goodbye").await;
-    drop(known);
-    bench.held(0).await;
-    assert!(
-        timeout(MOMENT, ending.join_next()).await.is_err(),
-        "it may come back"
-    );
-    bench
-        .world
-        .register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
-    let ended = timeout(patience(), ending.join_next()).await;
-    assert!(
-        ended
-            .expect("it does not wait for the end of the resume window")
-            .unwrap()
-            .unwrap()
-    );
+    let ended = timeout(patience(), ending.join_all()).await;
+    assert!(ended.is_ok(), "nobody is left to wait for");
 }
 
 #[tokio::test]
@@ -91,7 +61,7 @@ async fn a_gateway_that_ends_does_not_wait_when_its_clients_have_nowhere_to_go()
         let bench =
             Bench::start(|settings| settings.clients.drain_grace = Duration::from_secs(600)).await;
         let (mut known, _) = bench.come("device=web").await;
-        let mut ending = end(&bench);
+        let ending = end(&bench);
         known.client.expect("goodbye").await;
         if loses_directory {
             bench.driver.peers.lease.lose();
@@ -104,12 +74,10 @@ async fn a_gateway_that_ends_does_not_wait_when_its_clients_have_nowhere_to_go()
             "loses its directory: {loses_directory}"
         );
         drop(known);
-        let ended = timeout(patience(), ending.join_next()).await;
+        let ended = timeout(patience(), ending.join_all()).await;
         assert!(
-            ended
-                .expect("it does not wait for the end of the resume window")
-                .unwrap()
-                .unwrap()
+            ended.is_ok(),
+            "it does not wait for the end of the resume window"
         );
     }
 }
