@@ -76,14 +76,6 @@ impl Refusal {
         self
     }
 
-    /// Changes the URLs of the other gateways.
-    pub(crate) fn map_alternatives(mut self, change: impl Fn(&str) -> String) -> Self {
-        for url in &mut self.alternatives {
-            *url = change(url).into();
-        }
-        self
-    }
-
     /// Adds a field beside `error`.
     pub(crate) fn with(self, name: &'static str, number: u64) -> Self {
         Self {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Events, Socket};
+use crate::harness::Cluster;
 use crate::javascript::program::{Client, built};
 
 const QUERY: &str = "tenant=first&ten%61nt=a%26b+c";
@@ -44,26 +44,6 @@ async fn start() -> (Cluster, JoinSet<()>) {
 
 fn url_of(cluster: &Cluster, gateway: &str) -> String {
     format!("ws://{}/ws", cluster.gateway(gateway).address("clients"))
-}
-
-#[tokio::test]
-async fn a_redirect_has_the_named_parameters_unless_the_client_builds_its_query() {
-    let (cluster, _service) = start().await;
-    let gateway = cluster.gateway("gw-1");
-    let mut with_url = cluster.connect("gw-1", &format!("alice&{QUERY}")).await;
-    let mut with_frame = Socket::open(gateway, &format!("/ws?other=1&{QUERY}")).await;
-    with_frame.frame("hello").await;
-    with_frame.send(json!({ "type": "connect" })).await;
-    with_frame.welcome().await;
-
-    gateway.terminate();
-    let plain = url_of(&cluster, "gw-2");
-    let whole = format!("{plain}?{QUERY}");
-    assert_eq!(with_url.frame("goodbye").await["redirect"], plain);
-    assert_eq!(with_frame.frame("goodbye").await["redirect"], whole);
-
-    let mut refused = Events::open(gateway, &format!("{QUERY}&post=true")).await;
-    assert_eq!(refused.frame("goodbye").await["redirect"], whole);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,7 +17,6 @@ use super::json_frames::{self, ClientRequest, Continuity};
 use super::opening::OpeningRequest;
 use super::publish::Publisher;
 use super::recovery::{self, AnsweredCheck, Checks, PastStreams};
-use super::redirect_query::RedirectQuery;
 use super::{Native, credentials, event_source, follow, presence_data, subscribe};
 use crate::connection::client_kind::ClientKind;
 use crate::connection::close_reason::CloseReason;
@@ -53,7 +52,6 @@ struct NativeClient<'a> {
     checks: Checks,
     is_one_way: bool,
     publisher: Option<Box<Publisher>>,
-    redirect_query: Option<Box<RedirectQuery>>,
 }
 
 /// Serves one client until its socket is closed.
@@ -64,7 +62,7 @@ struct NativeClient<'a> {
 pub(super) fn serve(
     native: Arc<Native>,
     mut socket: impl Transport,
-    mut arrival: Box<Arrival<OpeningRequest>>,
+    arrival: Box<Arrival<OpeningRequest>>,
 ) -> impl Future<Output = ()> + Send {
     async move {
         let mut client = NativeClient {
@@ -78,7 +76,6 @@ pub(super) fn serve(
             checks: Checks::default(),
             is_one_way: false,
             publisher: None,
-            redirect_query: arrival.request.redirect_query.take(),
         };
         driver::serve(&native.driver, &mut socket, &mut client, arrival).await;
     }
@@ -101,7 +98,6 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         let OpeningRequest {
             attributes,
             connect,
-            ..
         } = request;
 
         let connect = if connect.is_identified() {
@@ -274,7 +270,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             frames.ping();
         }
         if let Some(goodbye) = &burst.goodbye {
-            frames.text(&self.goodbye(goodbye));
+            frames.text(&json_frames::goodbye(goodbye).to_json());
             // The socket stays open until the delay is over.
             frames.label(FrameLabel::Goodbye(goodbye.number(), Duration::ZERO));
         }
@@ -347,7 +343,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             DisconnectCause::Gone(_) | DisconnectCause::Cut(_) => return None,
             DisconnectCause::Closed(close_reason) => {
                 if !close_reason.is_goodbye_sent() {
-                    frames.text(&self.goodbye(close_reason));
+                    frames.text(&json_frames::goodbye(close_reason).to_json());
                     frames.label(FrameLabel::Goodbye(
                         close_reason.number(),
                         close_reason.after,
@@ -466,10 +462,6 @@ async fn resume_here(
 }
 
 impl NativeClient<'_> {
-    fn goodbye(&self, close_reason: &CloseReason) -> String {
-        json_frames::goodbye(close_reason, self.redirect_query.as_deref()).to_json()
-    }
-
     /// Handles a request, and writes its answer unless that follows later.
     async fn answer<T: Transport>(
         &mut self,

@@ -18,7 +18,6 @@ use switchboard_wire::peer::ReplyError;
 use switchboard_wire::trace::Trace;
 
 use super::recovery_request::RecoveryRequest;
-use super::redirect_query::RedirectQuery;
 use super::requests::{
     FollowRequest, PublishRequest, RefreshRequest, StatusRequest, SubscriptionRequest,
 };
@@ -148,17 +147,14 @@ pub(crate) fn add_push(frames: &mut Frames, push: OutgoingPush<'_>) -> bool {
 }
 
 /// Builds the frame that precedes a close frame of the gateway.
-pub(super) fn goodbye(close_reason: &CloseReason, query: Option<&RedirectQuery>) -> ServerFrame {
+pub(crate) fn goodbye(close_reason: &CloseReason) -> ServerFrame {
     ServerFrame::Goodbye {
         code: close_reason.number(),
         reason: close_reason.reason().to_owned(),
         message: close_reason.message().map(str::to_owned),
         reconnect: close::reconnect(close_reason.number()),
         after_ms: millis(close_reason.after),
-        redirect: close_reason.redirect().map(|url| match query {
-            Some(query) => query.added_to(url),
-            None => url.to_string(),
-        }),
+        redirect: close_reason.redirect().map(|url| url.to_string()),
     }
 }
 

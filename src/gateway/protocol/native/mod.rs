@@ -22,7 +22,6 @@ mod presence_data;
 mod publish;
 mod recovery;
 pub(crate) mod recovery_request;
-mod redirect_query;
 mod requests;
 mod subscribe;
 #[cfg(test)]

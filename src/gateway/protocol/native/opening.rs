@@ -12,7 +12,6 @@ use switchboard_wire::http::ErrorCode;
 use super::Native;
 use super::credentials::{self, bearer};
 use super::json_frames::{ConnectOptions, ConnectRequest};
-use super::redirect_query::RedirectQuery;
 use super::subscribe::bad_topic;
 use crate::admission::handshake::client_address;
 use crate::admission::refusal::Refusal;
@@ -28,8 +27,6 @@ pub(super) struct OpeningRequest {
     pub(super) attributes: Option<Box<RequestAttributes>>,
     /// Parameters of the request. Without a user or a token, a `connect` frame has to follow.
     pub(super) connect: ConnectRequest,
-    /// Boxed, because it is rare and lives as long as the socket.
-    pub(super) redirect_query: Option<Box<RedirectQuery>>,
 }
 
 /// Makes all checks but that of the credentials. Errors that the client can correct come first,
@@ -80,21 +77,7 @@ pub(super) fn admit(
         return Err(bad(&bad_topic(bytes_max())));
     }
 
-    let connect = query.connect();
-    let names = &driver.peers.settings.upstream.connect_query;
-    let redirect_query = request
-        .uri()
-        .query()
-        .filter(|_| !names.is_empty() && !connect.is_identified())
-        .and_then(|query| RedirectQuery::select(query, names));
-
-    let permit = driver
-        .admission
-        .take_permit(headers, address)
-        .map_err(|refusal| match &redirect_query {
-            Some(query) => refusal.map_alternatives(|url| query.added_to(url)),
-            None => refusal,
-        })?;
+    let permit = driver.admission.take_permit(headers, address)?;
 
     let trace = driver.trace_of(headers);
     let attributes = || {
@@ -110,8 +93,7 @@ pub(super) fn admit(
     let deadline = Deadline::after(driver.limits().connect_timeout);
     let request = OpeningRequest {
         attributes,
-        connect,
-        redirect_query: redirect_query.map(Box::new),
+        connect: query.connect(),
     };
     Ok(Box::new(Arrival {
         permit,
@@ -130,7 +112,6 @@ pub(super) async fn authenticate(
     let OpeningRequest {
         attributes,
         connect,
-        ..
     } = request;
     let checked = credentials::authenticate(
         &native.authenticator,

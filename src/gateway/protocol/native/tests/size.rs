@@ -24,7 +24,6 @@ fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
     let request = OpeningRequest {
         attributes: None,
         connect: ConnectRequest::default(),
-        redirect_query: None,
     };
     let arrival = Box::new(Arrival {
         permit,
