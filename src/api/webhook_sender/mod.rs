@@ -39,6 +39,12 @@ pub trait Route: Send + 'static {
     /// Place before which every event was returned or is not wanted.
     fn settled(&self) -> FeedPlace;
 
+    /// Whether the source will soon lose the events from this place on. A sender that began there
+    /// would then report a loss, although none of them was wanted.
+    fn is_expiring(&self, _place: FeedPlace) -> bool {
+        false
+    }
+
     /// Frees what the source holds while nothing is read.
     fn rest(&mut self) {}
 
@@ -263,6 +269,7 @@ impl<R: Route> WebhookSender<R> {
             || report.dead != recorded.dead
             || report.failing.is_some() != recorded.failing.is_some()
             || report.next.revision >= recorded.next.revision + R::PASSED_OVER_MAX
+            || (report.next > recorded.next && self.route.is_expiring(recorded.next))
             || self.gone.is_some()
             || (report.failing != recorded.failing && self.reports_due >= ERROR_AFTER_REPORTS);
         if !is_news {

@@ -83,8 +83,7 @@ impl SenderContext {
 }
 
 impl Route for ChangeRoute {
-    /// Often enough to stay within the retained changes, and rarely enough that reports, which are
-    /// revisions themselves, cause no further reports.
+    /// Rarely enough that reports, which are revisions themselves, cause no further reports.
     const PASSED_OVER_MAX: Revision = 1000;
 
     async fn next(&mut self) -> SourceItem {
@@ -109,6 +108,10 @@ impl Route for ChangeRoute {
 
     fn settled(&self) -> FeedPlace {
         self.source.settled()
+    }
+
+    fn is_expiring(&self, place: FeedPlace) -> bool {
+        self.source.is_expiring(place)
     }
 
     fn rest(&mut self) {

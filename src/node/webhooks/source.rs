@@ -75,6 +75,12 @@ impl Source {
         self.first_waiting.unwrap_or(self.read)
     }
 
+    /// Whether a place is in the older half of the retained revisions, once the node drops any.
+    pub(super) fn is_expiring(&self, place: FeedPlace) -> bool {
+        let floor = self.feeds.hub.floor();
+        floor > 0 && place.revision <= floor.midpoint(self.read.revision)
+    }
+
     /// Waits for the next item. Cancel-safe.
     pub(super) async fn next(&mut self) -> SourceItem {
         loop {

@@ -148,3 +148,38 @@ async fn a_webhook_with_a_grace_gets_each_departure_and_no_reload_through_a_roll
         "{events:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_webhook_that_wanted_none_of_many_events_is_told_of_no_loss_after_a_restart() {
+    let mut cluster = Cluster::start_with(1, 0, &["--retain-events=1000"]).await;
+    let api = cluster.node(1).api();
+    let receiver = Receiver::start("secret").await;
+    let webhook = json!({ "url": receiver.url, "secret": "secret", "types": ["user.online"] });
+    request(&cluster.http, &api, "POST /v1/webhooks", webhook).await;
+    let status = async || cluster.http.get(&api, "/v1/webhooks").await.body["webhooks"][0].take();
+
+    let mut session = Session::open(&cluster.http, &api, "custom").await;
+    session.register(1, "ann").await;
+    eventually("the first report", async || {
+        (status().await["delivered"] == 1).then_some(())
+    })
+    .await;
+
+    for batch in 0..60 {
+        let topics: Vec<_> = (0..20).map(|n| format!("{batch}-{n}")).collect();
+        session
+            .apply(json!({ "op": "join", "topics": topics }))
+            .await;
+    }
+    let history = cluster.http.get(&api, "/v1/users/ann/history").await.body;
+    eventually("the recorded mark is retained", async || {
+        let mark = status().await["mark"].as_str()?.parse().ok();
+        (mark >= history["oldest_revision"].as_u64()).then_some(())
+    })
+    .await;
+
+    kill_and_restart_nodes(&mut cluster).await;
+    session.register(2, "bob").await;
+    eventually("the next event", async || receiver.has("bob").then_some(())).await;
+    assert_eq!(receiver.first_copies().len(), 2);
+}
