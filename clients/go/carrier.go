@@ -165,7 +165,7 @@ func (r *Registry) attachAnywhere() *failures {
 	failed := &failures{}
 	for routes := r.service.cluster.roundFrom(r.carrier.next); routes.hasNext() && r.wantsCarrier(); {
 		way := routes.next()
-		failure := r.attach(way)
+		failure := r.attempt(way)
 		if failure == nil {
 			return nil
 		}
@@ -238,19 +238,29 @@ func (r *Registry) attemptTimeout(first time.Duration) time.Duration {
 	return timeout
 }
 
-// attach makes one attempt at one address. It releases the lock while it waits.
-func (r *Registry) attach(way *route) *Error {
-	c := &r.carrier
-	dialWithin := r.attemptTimeout(dialTime)
-	attachWithin := r.attemptTimeout(attachTime)
+// attempt attaches at one address, or on a spare stream that opens sooner. It releases the lock
+// while it waits.
+func (r *Registry) attempt(way *route) *Error {
+	main := r.beginHandshake(way, r.attemptTimeout(dialTime))
+	defer main.abandon()
 
-	r.mu.Unlock()
-	s, failure := r.dial(way, dialWithin)
-	r.mu.Lock()
-	if failure != nil {
-		return failure
+	// The main handshake goes on, or a quick gateway that refuses would hide a slow one.
+	for spare := r.raceSpares(main, way); spare != nil; spare = r.raceSpares(main, way) {
+		if r.attach(spare, attachTime) == nil {
+			way.demote()
+			return nil
+		}
 	}
 
+	if s := main.take(); s != nil {
+		return r.attach(s, r.attemptTimeout(attachTime))
+	}
+	return main.failure
+}
+
+// attach makes a new stream the current one, or closes it. It releases the lock while it waits.
+func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
+	c := &r.carrier
 	s.start()
 	if !r.wantsCarrier() {
 		s.close(0, ErrClosed)
@@ -286,10 +296,8 @@ func (r *Registry) attach(way *route) *Error {
 		r.announceChange()
 	})
 
-	ctx, cancel := context.WithTimeout(r.ctx, attachWithin)
-	defer cancel()
-	if !r.waitUntil(ctx, func() bool { return isAnswered }) {
-		s.close(0, fmt.Errorf("no response to the attach within %v", attachWithin))
+	if !r.holdsWithin(within, func() bool { return isAnswered }) {
+		s.close(0, fmt.Errorf("no response to the attach within %v", within))
 	}
 	return failure
 }

@@ -1,4 +1,5 @@
 /** All cases by name, in three groups. The gate runs each group as a test of its own. */
+import * as balancers from './balancers.js';
 import * as calls from './calls.js';
 import * as carriers from './carriers.js';
 import * as control from './control.js';
@@ -85,6 +86,7 @@ export const FAULTS = new Map([
   ['limited-pushes', losses.limitedPushes],
   ['empty-cluster', outages.emptyCluster],
   ['slow-carrier', carriers.slowCarrier],
+  ['hanging-gateways', balancers.hangingGateways],
   ['rolling-restart', carriers.rollingRestart],
   ['killed-carrier', carriers.killedCarrier],
   ['frozen-carrier', carriers.frozenCarrier],

@@ -32,6 +32,10 @@ export class Relay {
   /** Connections that were reset at their start. */
   refusals = 0;
   isCut = false;
+  /** Open connections that have hung from their start. @type {Set<Socket>} */
+  hanging = new Set();
+  /** Number of further connections that hang. */
+  #hangsLeft = 0;
   /** Delay of all bytes from the API. */
   #delayMs = 0;
   /** Size of a request from which its connection loses all bytes. */
@@ -74,6 +78,15 @@ export class Relay {
     for (const socket of this.#sockets) socket.destroy();
   }
 
+  /**
+   * Silences the open connections and the next ones, as a balancer before a frozen gateway does.
+   * @param {number} count of the next ones
+   */
+  hang(count) {
+    this.#hangsLeft = count;
+    for (const socket of this.#sockets) this.#lost.add(socket);
+  }
+
   /** Keeps all bytes until `mend`, as TCP does during a partition. */
   hold() {
     this.#flow ??= new Promise((resolve) => (this.#release = resolve));
@@ -98,6 +111,7 @@ export class Relay {
 
   mend() {
     this.isCut = false;
+    this.#hangsLeft = 0;
     this.#delayMs = 0;
     this.#lossBytes = Infinity;
     this.#flow = undefined;
@@ -113,6 +127,14 @@ export class Relay {
       socket.on('error', () => {}).once('data', () => socket.resetAndDestroy());
       return;
     }
+    if (this.#hangsLeft > 0) {
+      this.#hangsLeft--;
+      this.hanging.add(socket);
+      socket.on('error', () => {}).on('close', () => this.hanging.delete(socket));
+      socket.resume();
+      return;
+    }
+
     const onward = connect({ host: this.#target.hostname, port: Number(this.#target.port), noDelay: true });
     socket.on('data', (bytes) => {
       if (bytes.length < this.#lossBytes) return;

@@ -13,6 +13,7 @@ import { setLoopTimeout } from './loop-timeout.js';
 import { answerQuery } from './queries.js';
 import { RETRY_MS } from './session.js';
 import { SessionStream } from './session-stream.js';
+import { SpareHandshakes } from './spare-handshakes.js';
 import { StreamPushes } from './stream-pushes.js';
 
 /**
@@ -23,9 +24,10 @@ import { StreamPushes } from './stream-pushes.js';
  * @import { Log } from './log.js'
  * @import { Session } from './session.js'
  * @import { StreamHandlers } from './session-stream.js'
+ * @import { Handshake, StreamTarget } from './spare-handshakes.js'
  */
 
-/** Time for the WebSocket and the first frame, in the first round. */
+/** Time for the WebSocket and the first frame, in the first round and in a spare handshake. */
 const OPEN_MS = 1000;
 
 /** Time for an `attach` in the first round, and at the end for the open pushes and the `end`. */
@@ -61,6 +63,7 @@ export class StreamLink {
   #options;
   /** Each URL with its own order of addresses, which the failures of calls do not change. */
   #targets;
+  #spares;
   #pushes;
   /** @type {StreamHandlers} */
   #handlers;
@@ -72,7 +75,7 @@ export class StreamLink {
   #reconnects = 0;
   /** Stream of the latest attachment. @type {SessionStream | undefined} */
   #current;
-  /** The current stream, former ones that still answer, and one that attaches. */
+  /** The current stream, former ones that still answer, and those of an attempt. */
   #streams = /** @type {Set<SessionStream>} */ (new Set());
   /** Whether the latest `sync` on the current stream has failed or is late. */
   #isSyncFailing = false;
@@ -100,6 +103,7 @@ export class StreamLink {
     this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
     this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log, cluster);
+    this.#spares = new SpareHandshakes(cluster.endpoints);
 
     this.#handlers = {
       deliver: (body, signal) => dispatcher.deliver(body, signal),
@@ -218,7 +222,7 @@ export class StreamLink {
       addresses.skip();
 
       try {
-        return await this.#attach(endpoint, addresses);
+        return await this.#attempt(target);
       } catch (error) {
         failures.push({ endpoint: endpoint.name, error });
       }
@@ -242,30 +246,53 @@ export class StreamLink {
   }
 
   /**
-   * @param {Endpoint} endpoint
-   * @param {Addresses} addresses
+   * Attaches at one address, or on a spare stream that opens sooner.
+   * @param {StreamTarget} target
    */
-  async #attach(endpoint, { lookup }) {
+  async #attempt(target) {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
     const WebSocket = await loadWebSocket();
     if (!this.#needsCarrier) return;
 
-    const options = { ...this.#options, lookup };
-    const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), options);
-    const stream = new SessionStream(socket, this.#handlers, this.#timeoutOfRound(OPEN_MS));
-    this.#streams.add(stream);
+    const open = (/** @type {StreamTarget} */ { endpoint, addresses }, withinMs = OPEN_MS) => {
+      const options = { ...this.#options, lookup: addresses.lookup };
+      const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), options);
+      const stream = new SessionStream(socket, this.#handlers, withinMs);
+      this.#streams.add(stream);
+      return stream;
+    };
+    const search = { open, isWanted: () => this.#needsCarrier, isUrgent: () => this.#isUrgent };
+    const main = { stream: open(target, this.#timeoutOfRound(OPEN_MS)), endpoint: target.endpoint };
 
+    for (;;) {
+      const spare = await this.#spares.race(main, search);
+      if (!spare) return this.#attach(main, this.#timeoutOfRound(REQUEST_MS));
+
+      try {
+        await this.#attach(spare, REQUEST_MS);
+        return main.stream.close();
+      } catch {
+        // The main handshake goes on, or a quick gateway that refuses would hide a slow one.
+      }
+    }
+  }
+
+  /**
+   * @param {Handshake} handshake
+   * @param {number} withinMs
+   */
+  async #attach({ stream, endpoint }, withinMs) {
     try {
       await stream.opened;
       if (!this.#needsCarrier) return stream.close();
 
       const body = this.#nextAttachment(stream, endpoint);
-      const withinMs = this.#timeoutOfRound(REQUEST_MS);
       const sentAt = performance.now();
       await ask(stream, 'attach', body, withinMs, (answer) => this.#adopt(stream, answer, sentAt));
 
       this.#identity.nonce = body.nonce;
       this.#nextNonce = undefined;
+      this.#next = this.#cluster.endpoints.indexOf(endpoint) + 1;
     } catch (error) {
       stream.close();
       throw error;

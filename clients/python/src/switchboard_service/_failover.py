@@ -190,10 +190,13 @@ class Round:
 
     def fail(self) -> None:
         """Ends the current attempt, and makes later requests begin elsewhere."""
+        self.avoid()
+        self.advance()
+
+    def avoid(self) -> None:
         self._cluster.avoid(self.endpoint)
         if self._attempt:
             self._attempt.fail()
-        self.advance()
 
     def advance(self) -> None:
         endpoint = self._turn.pop(0)

@@ -5,6 +5,7 @@ new stream when that is needed, and the old stream stays in use until then.
 """
 
 import asyncio
+import contextlib
 import itertools
 import random
 import time
@@ -22,6 +23,7 @@ from ._legacy import with_kind
 from ._lost_pushes import LostPushes
 from ._reporting import cause_of
 from ._session import RETRY, Session
+from ._spare_attempts import abandon, endless_turns, race
 from ._stream import Listener, Response, Stream
 from ._stream_pushes import StreamPushes
 from ._transport import AsyncTransport
@@ -32,6 +34,12 @@ OPENING = 1.0
 
 ATTACHING = 2.0
 """Time in the first round for an `attach`, in seconds."""
+
+SPARE_TICK = 0.25
+"""Interval of spare handshakes while the session is in danger, in seconds."""
+
+CALM_TICKS = 6
+"""Ticks between two of them at other times."""
 
 ENDING = 2.0
 """Time for each step of the end of a session, in seconds."""
@@ -90,7 +98,7 @@ class StreamLink:
 
         self._current: Stream | None = None
         self._streams: dict[Stream, None] = {}
-        """Former streams with open calls, the current one and that of an attempt, in order."""
+        """Former streams with open calls, the current one and those of an attempt, in order."""
         self._attachments = itertools.count(1)
         self._has_synced = False
         """Whether a `sync` has succeeded since the latest search for a carrier began."""
@@ -297,23 +305,73 @@ class StreamLink:
         return max(seconds, min(seconds * (1 << min(rounds, 16)), lease))
 
     async def _attempt(self, turn: Round, rounds: int) -> SwitchboardError | None:
-        opening = self._attempt_timeout(OPENING, rounds)
-        stream = Stream(turn.endpoint, turn.attempt(opening), Listener(self._start, self._changed, self._close_before))
-        self._streams[stream] = None
+        """Attaches at one address, or on a spare stream that opens sooner."""
+        seconds = self._attempt_timeout(OPENING, rounds)
+        stream = self._new_stream(turn, seconds)
+        opening = asyncio.create_task(stream.open(self._transport.pools.tls(), self._headers, seconds))
 
         try:
-            await stream.open(self._transport.pools.tls(), self._headers, opening)
-            if self._needs_carrier.is_set():
-                await self._attach(stream, self._attempt_timeout(ATTACHING, rounds))
+            while spare := await self._race_spares(opening):
+                # The main handshake goes on, or a quick gateway that refuses would hide a slow one.
+                with contextlib.suppress(SwitchboardError):
+                    await self._attach_or_close(spare, ATTACHING)
+                    turn.avoid()
+                    return None
+
+            await opening
+            await self._attach_or_close(stream, self._attempt_timeout(ATTACHING, rounds))
         except SwitchboardError as error:
             return error
+        finally:
+            abandon(opening)
+            if stream is not self._current:
+                stream.close("the attempt is over")
+        return None
+
+    def _new_stream(self, turn: Round, seconds: float) -> Stream:
+        stream = Stream(turn.endpoint, turn.attempt(seconds), Listener(self._start, self._changed, self._close_before))
+        self._streams[stream] = None
+        return stream
+
+    async def _race_spares(self, opening: asyncio.Task[None]) -> Stream | None:
+        """First spare stream with a `hello`, unless the main handshake is over sooner."""
+        turns = endless_turns(self._transport.cluster)
+        ticks = itertools.count(1)
+        spares = list[Stream]()
+
+        async def open_spare() -> Stream | None:
+            is_due = next(ticks) % CALM_TICKS == 0 or self._is_urgent()
+            if not is_due or not self._needs_carrier.is_set():
+                return None
+
+            stream = self._new_stream(next(turns), OPENING)
+            spares.append(stream)
+            try:
+                await stream.open(self._transport.pools.tls(), self._headers, OPENING)
+            except SwitchboardError:
+                # The rounds report the failures of each address.
+                return None
+            return stream
+
+        winner = None
+        try:
+            winner = await race(opening, itertools.repeat(SPARE_TICK), open_spare)
+            return winner
+        finally:
+            for stream in spares:
+                if stream is not winner:
+                    stream.close("the attempt is over")
+
+    async def _attach_or_close(self, stream: Stream, seconds: float) -> None:
+        try:
+            if self._needs_carrier.is_set():
+                await self._attach(stream, seconds)
         finally:
             if self._session.memberships.is_paused:
                 self._session.memberships.is_paused = False
                 self._session.sync_soon()
             if stream is not self._current:
                 stream.close("the attempt is over")
-        return None
 
     def _next_attachment(self, stream: Stream) -> Json:
         body = {**self._identity, "attachment": next(self._attachments), "session": self._session.id}

@@ -15,9 +15,12 @@ import java.util.stream.Collectors;
 
 /** Streams of a session: the current one, the search for the next one, and those that retire. */
 final class Carriers implements SessionStream.Listener {
-    /** Times for the WebSocket and for the {@code attach} in the first round. */
-    private static final long OPEN_MS = 1000;
+    /** Times for the WebSocket and the {@code attach} in the first round, and on spare streams. */
+    static final long OPEN_MS = 1000;
     private static final long ATTACH_MS = 2000;
+
+    /** Time after the end of an attempt at which the HTTP client ends its handshake. */
+    private static final long HANDSHAKE_GRACE_MS = 2000;
 
     /** Wait for DNS before the replacement of a stream, for which a session may have 250 ms. */
     private static final long LOOKUP_MS = 30;
@@ -67,7 +70,9 @@ final class Carriers implements SessionStream.Listener {
     private final long leaseMs;
     private final Owner owner;
     private final Reactor.Timer pause;
-    private final Reactor.Timer attemptTimer;
+    private final Reactor.Timer openTimer;
+    private final Reactor.Timer attachTimer;
+    private final SpareHandshakes spares;
     /** Streams in the order of their opening. */
     private final Set<SessionStream> open = new LinkedHashSet<>();
     /** Failed attempts since the last attachment. */
@@ -79,8 +84,10 @@ final class Carriers implements SessionStream.Listener {
     private List<Endpoint> turn = List.of();
     private Endpoint lastTried;
     private SessionStream current;
+    /** Main stream of the current attempt. */
     private SessionStream candidate;
-    private boolean isAttaching;
+    /** Stream with an open {@code attach}: the candidate, or a spare one. */
+    private SessionStream attaching;
     private boolean isWanted;
     private boolean isClosed;
     private boolean isLookingUp;
@@ -95,7 +102,9 @@ final class Carriers implements SessionStream.Listener {
         this.leaseMs = leaseMs;
         this.owner = owner;
         this.pause = reactor.timer();
-        this.attemptTimer = reactor.timer();
+        this.openTimer = reactor.timer();
+        this.attachTimer = reactor.timer();
+        this.spares = new SpareHandshakes(reactor, cluster.endpoints, this::isUrgent, this::openSpare);
     }
 
     /** Stream for requests, or null. */
@@ -106,7 +115,7 @@ final class Carriers implements SessionStream.Listener {
     /** Looks for another carrier. The current one stays in use meanwhile. */
     void seek() {
         isWanted = true;
-        if (isClosed || candidate != null || isLookingUp || pause.isRunning()) {
+        if (isClosed || candidate != null || attaching != null || isLookingUp || pause.isRunning()) {
             return;
         }
 
@@ -124,10 +133,14 @@ final class Carriers implements SessionStream.Listener {
             return KEY_PAUSE_MS;
         }
 
-        // A drained carrier serves the session for any time.
-        boolean isOnlyMoving = current() != null && current.isMoving && !current.isSilent();
-        int counted = owner.mayLive() && !isOnlyMoving ? Math.min(rounds, EAGER_ROUNDS) : rounds;
+        int counted = isUrgent() ? Math.min(rounds, EAGER_ROUNDS) : rounds;
         return Attempts.backoff(PAUSE_MS_FIRST, counted - 1);
+    }
+
+    /** Whether a pause endangers the session. A drained carrier serves it for any time. */
+    private boolean isUrgent() {
+        boolean isOnlyMoving = current() != null && current.isMoving && !current.isSilent();
+        return owner.mayLive() && !isOnlyMoving;
     }
 
     private boolean haveAllFailed() {
@@ -151,7 +164,7 @@ final class Carriers implements SessionStream.Listener {
         failures.clear();
         pause.stop();
 
-        if (candidate != null && !isAttaching) {
+        if (candidate != null && candidate != attaching) {
             candidate.close(0, "not needed");
         }
         return true;
@@ -164,6 +177,9 @@ final class Carriers implements SessionStream.Listener {
         pause.stop();
         if (candidate != null) {
             candidate.close(0, "the registry is closed");
+        }
+        if (attaching != null) {
+            attaching.close(0, "the registry is closed");
         }
     }
 
@@ -207,16 +223,23 @@ final class Carriers implements SessionStream.Listener {
         lastTried = untried.remove();
         SessionStream stream = new SessionStream(reactor, log, lastTried, this);
         candidate = stream;
-        isAttaching = false;
         open.add(stream);
 
         long withinMs = attemptTimeoutMs(OPEN_MS);
         try {
-            stream.open(description, withinMs);
+            stream.open(description, withinMs + HANDSHAKE_GRACE_MS);
         } finally {
             // The time starts here, because the first opening loads many classes.
-            attemptTimer.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
+            openTimer.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
         }
+        spares.start(stream.endpoint);
+    }
+
+    private SessionStream openSpare(Endpoint endpoint) {
+        SessionStream stream = new SessionStream(reactor, log, endpoint, this);
+        stream.open(description, OPEN_MS);
+        open.add(stream);
+        return stream;
     }
 
     /** Time that doubles with each round. Otherwise a slow cluster would finish no attempt. */
@@ -227,12 +250,24 @@ final class Carriers implements SessionStream.Listener {
 
     @Override
     public void helloReceived(SessionStream stream) {
+        if (stream == candidate) {
+            openTimer.stop();
+        }
+        spares.forget(stream);
+        spares.stop();
+
+        if (attaching == null) {
+            attach(stream);
+        }
+    }
+
+    private void attach(SessionStream stream) {
+        attaching = stream;
         if (!owner.mayAttach(stream)) {
             stream.close(0, TOO_OLD);
             return;
         }
 
-        isAttaching = true;
         long sentAt = Threads.now();
         stream.request("attach", owner.attachment(stream), (status, body) -> {
             if (status != 200) {
@@ -245,17 +280,22 @@ final class Carriers implements SessionStream.Listener {
             }
         });
 
-        long withinMs = attemptTimeoutMs(ATTACH_MS);
-        attemptTimer.expect(withinMs, () -> stream.close(0, "no response to the attach within " + withinMs + " ms"));
+        long withinMs = stream == candidate ? attemptTimeoutMs(ATTACH_MS) : ATTACH_MS;
+        attachTimer.expect(withinMs, () -> stream.close(0, "no response to the attach within " + withinMs + " ms"));
     }
 
     private void adopt(SessionStream stream) {
         SessionStream old = current;
-        attemptTimer.stop();
+        attachTimer.stop();
         failures.clear();
         current = stream;
-        candidate = null;
+        attaching = null;
         isWanted = false;
+
+        if (candidate != null && candidate != stream) {
+            candidate.close(0, "not needed");
+        }
+        candidate = null;
 
         if (old != null && old.isSilent()) {
             needsReplacement(old);
@@ -289,6 +329,14 @@ final class Carriers implements SessionStream.Listener {
     @Override
     public void closed(SessionStream stream, int code, String reason) {
         open.remove(stream);
+        spares.forget(stream);
+
+        boolean wasAttaching = stream == attaching;
+        if (wasAttaching) {
+            attaching = null;
+            attachTimer.stop();
+        }
+
         if (stream == current) {
             current = null;
             isWanted = true;
@@ -297,16 +345,29 @@ final class Carriers implements SessionStream.Listener {
                 pause.start(0, this::lookUp);
             }
         } else if (stream == candidate) {
+            // While there is a candidate, the close of a spare stream starts no attempt.
+            spares.stop();
             candidate = null;
-            attemptTimer.stop();
+            openTimer.stop();
             if (isWanted) {
                 failed(stream.endpoint, new Failure(code, reason));
             }
+        } else if (wasAttaching && candidate != null) {
+            resumeCandidate();
         }
 
         owner.closed(stream, code, reason);
         if (isWanted) {
             seek();
+        }
+    }
+
+    /** Goes on after a spare stream, or a quick gateway that refuses would hide a slow one. */
+    private void resumeCandidate() {
+        if (openTimer.isRunning()) {
+            spares.start(candidate.endpoint);
+        } else {
+            attach(candidate);
         }
     }
 

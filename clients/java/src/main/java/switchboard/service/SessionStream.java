@@ -19,9 +19,6 @@ final class SessionStream {
     /** Delay of an acknowledgement, within which a result usually takes its place. */
     private static final long ACK_MS = 20;
 
-    /** Time after the owner has given up a handshake at which the HTTP client ends it. */
-    private static final long HANDSHAKE_GRACE_MS = 2000;
-
     /** Limits that a carrier names in its first frame. */
     record Limits(long heartbeatMs, int frameBytesMax, int pushesMax, int pushBytesMax) { }
 
@@ -81,10 +78,10 @@ final class SessionStream {
         this.ack = reactor.timer();
     }
 
+    /** Only {@code withinMs} ends a handshake without a response; {@link #close} can't. */
     void open(String description, long withinMs) {
         CompletableFuture<WebSocket> opening = endpoint.exchange(http -> {
-            WebSocket.Builder builder =
-                    http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs + HANDSHAKE_GRACE_MS));
+            WebSocket.Builder builder = http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs));
             endpoint.api.headers().forEach(builder::header);
             builder.header(Description.HEADER, description);
             return builder.buildAsync(endpoint.api.stream(), frames);
