@@ -90,6 +90,21 @@ test('a registration that is late leaves the place to a newer socket', LIMIT, as
   await cutOff.registry.close();
 });
 
+test('the session outlasts requests that a balancer leads to a hanging gateway', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  const { registry } = await openServer(t, { apis: [relay.url], leaseMs: 10_000 });
+  await connectClient(registry, 'url-early');
+  const { session } = registry;
+
+  relay.hangs = 4;
+  relay.cut();
+  const { registration } = await connectClient(registry, 'url-later', [], { policy: 'oldest_wins' });
+
+  assert.ok(registration.connection);
+  assert.deepEqual([relay.hangs, registry.session], [0, session]);
+  await registry.close();
+});
+
 test('each push of a batch has the trace context of the headers', LIMIT, async (t) => {
   const { registry } = await openServer(t);
   const { registration, messages } = await connectClient(registry, 'url-traced');

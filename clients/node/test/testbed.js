@@ -116,9 +116,14 @@ export async function openRelay(t, api = apis[0]) {
   const sockets = new Set();
   const { hostname, port } = new URL(api ?? '');
   const cut = () => sockets.forEach((socket) => socket.destroy());
-  const relay = { url: '', refuses: false, dropsAnswers: false, cut, frames: /** @type {any[]} */ ([]) };
+  const relay = { url: '', refuses: false, dropsAnswers: false, hangs: 0, cut, frames: /** @type {any[]} */ ([]) };
   const server = createServer({ noDelay: true }, (near) => {
     if (relay.refuses) return void near.destroy();
+    if (relay.hangs > 0) {
+      relay.hangs--;
+      return void near.on('error', () => {}).resume();
+    }
+
     const far = connect({ host: hostname, port: Number(port), noDelay: true });
     for (const socket of [near, far]) {
       sockets.add(socket);

@@ -83,6 +83,18 @@ class DeliverUrl(ClusterTest):
         await eventually(lambda: abandoned.closes or newer.closes)
         self.assertEqual((abandoned.closes, newer.closes, await other.may_serve(registration)), ([1013], [], True))
 
+    async def test_the_session_outlasts_requests_that_a_balancer_leads_to_a_hanging_gateway(self) -> None:
+        relay = await self.relay()
+        registry = await self.serve(apis=relay.url, lease=10)
+        await self.connect(registry, Recorder())
+        session = registry.session
+
+        relay.hangs = 4
+        relay.cut()
+        await self.connect(registry, Recorder(), policy="oldest_wins")
+
+        self.assertEqual((relay.hangs, registry.session), (0, session))
+
     async def test_a_paused_socket_learns_that_it_has_missed_a_broadcast(self) -> None:
         relay = await self.relay()
         client = Recorder()

@@ -108,6 +108,8 @@ class Relay:
         self.url = ""
         self.upward, self.downward = asyncio.Event(), asyncio.Event()
         """Set while bytes flow to the gateway, and from it."""
+        self.hangs = 0
+        """Number of further connections that get no answer."""
         self._writers: list[asyncio.StreamWriter] = []
         self.resume()
 
@@ -141,6 +143,11 @@ class Relay:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, asyncio.CancelledError):
+            if self.hangs:
+                self.hangs -= 1
+                await reader.read()
+                return
+
             from_gateway, to_gateway = await asyncio.open_connection(self._target.hostname, self._target.port)
             self._writers += writer, to_gateway
             await asyncio.gather(_copy(reader, to_gateway, self.upward), _copy(from_gateway, writer, self.downward))

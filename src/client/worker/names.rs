@@ -124,6 +124,11 @@ impl Names {
         self.state().serve_until = serve_until;
     }
 
+    /// Time at which the names of this session are no longer served.
+    pub(super) fn serve_until(&self) -> Duration {
+        self.state().serve_until
+    }
+
     /// Stops or continues to claim names. A drained worker gives all names up.
     pub(super) fn drain(&self, is_draining: bool) {
         let mut state = self.state();

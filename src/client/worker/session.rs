@@ -1,10 +1,14 @@
 //! Session of a worker: opened again when it is lost, renewed in time, and the way on which changes
 //! of names reach the directory.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use hyper::Method;
+use serde::de::DeserializeOwned;
 use switchboard_deadline::Deadline;
 use tokio::time::sleep;
 
@@ -22,6 +26,19 @@ use switchboard_wire::http::{
 /// First and longest pause before a failed request is repeated.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Copies of a small, late request in each interval of renewals.
+const COPIES_PER_RENEWAL: u32 = 4;
+
+/// Size that adds one pause between two copies, so that they add little load to a busy cluster.
+const BYTES_PER_PAUSE: usize = 16 << 10;
+
+/// Answer to a request of a session.
+struct TimedAnswer<A> {
+    answer: A,
+    /// Time before the request. A lease counts from there, so a slow answer can't prolong it.
+    sent: Duration,
+}
 
 /// Opener of one session after another.
 #[derive(Debug)]
@@ -147,6 +164,45 @@ impl Session {
         }
     }
 
+    /// Sends a request, and copies of it while it is late and the session may live. Behind a
+    /// balancer, only many requests lead past a gateway that hangs. Returns the first success, or
+    /// the failure of the original.
+    async fn ask<A: DeserializeOwned>(
+        &self,
+        call: &ApiRequest,
+        names: &Names,
+    ) -> Result<TimedAnswer<A>, Error> {
+        let attempt = || async move {
+            let sent = clock::now();
+            let answer = self.client.ask(call).await?;
+            Ok(TimedAnswer { answer, sent })
+        };
+        let mut original = pin!(attempt());
+        let mut copies = FuturesUnordered::new();
+
+        let pauses = u32::try_from(1 + call.body.len() / BYTES_PER_PAUSE).unwrap_or(u32::MAX);
+        let pause = self.renew_every / COPIES_PER_RENEWAL * pauses;
+        // The leader gathers renewals, so even a healthy one may take most of the first pause.
+        let mut next_copy = pin!(sleep(pause * 2));
+
+        loop {
+            let may_live = clock::now() < names.serve_until() + self.renew_every;
+            tokio::select! {
+                biased;
+                result = &mut original => return result,
+                Some(result) = copies.next() => {
+                    if let Ok(Ok(answer)) = result {
+                        return Ok(answer);
+                    }
+                }
+                () = &mut next_copy, if may_live => {
+                    copies.push(Deadline::after(self.renew_every).limit(attempt()));
+                    next_copy.set(sleep(pause));
+                }
+            }
+        }
+    }
+
     /// Renews the lease until the session is over.
     async fn renew(&self, names: &Names) {
         let call = self.renewal();
@@ -154,10 +210,8 @@ impl Session {
         loop {
             sleep(jittered(pause)).await;
 
-            // The lease counts from before the request, so a slow answer can't prolong it.
-            let sent = clock::now();
-            match self.client.ask::<RenewAnswer>(&call).await {
-                Ok(answer) => {
+            match self.ask::<RenewAnswer>(&call, names).await {
+                Ok(TimedAnswer { answer, sent }) => {
                     names.extend(sent + Duration::from_millis(answer.serve_ms));
                     names.drain(answer.draining);
                     for request in answer.requests {
@@ -180,7 +234,7 @@ impl Session {
     async fn change_names(&self, names: &Arc<Names>) {
         for seq in 1.. {
             let operations = names.next_batch().await;
-            match self.send_in_time(seq, &operations).await {
+            match self.send_in_time(seq, &operations, names).await {
                 Ok(BatchAnswer { revision, results }) => {
                     for (operation, result) in operations.into_iter().zip(results) {
                         operation.finish(revision, result);
@@ -211,6 +265,7 @@ impl Session {
         &self,
         seq: u64,
         operations: &[Operation],
+        names: &Names,
     ) -> Result<BatchAnswer, ErrorBody> {
         loop {
             let time_left = operations
@@ -220,13 +275,13 @@ impl Session {
             let ops = operations.iter().map(Operation::body).collect();
             let body = json(&Batch { seq, ops }).expect("operations have a JSON form");
             let Some(time_left) = time_left else {
-                return self.send(body).await;
+                return self.send(body, names).await;
             };
 
             let takeover = async {
                 // A request can't be recalled from a network that holds it up.
-                self.await_answer().await;
-                self.send(body).await
+                self.await_answer(names).await;
+                self.send(body, names).await
             };
             if let Ok(result) = Deadline::after(time_left).limit(takeover).await {
                 return result;
@@ -235,9 +290,9 @@ impl Session {
     }
 
     /// Waits until the cluster has answered a request. The next renewal repeats that answer.
-    async fn await_answer(&self) {
+    async fn await_answer(&self, names: &Names) {
         let call = self.renewal();
-        while let Err(error) = self.client.ask::<RenewAnswer>(&call).await
+        while let Err(error) = self.ask::<RenewAnswer>(&call, names).await
             && !matches!(error, Error::Refused { .. })
         {
             sleep(jittered(PAUSE_MIN)).await;
@@ -245,7 +300,7 @@ impl Session {
     }
 
     /// Sends a batch until it is answered. Its number makes it take effect once.
-    async fn send(&self, body: bytes::Bytes) -> Result<BatchAnswer, ErrorBody> {
+    async fn send(&self, body: bytes::Bytes, names: &Names) -> Result<BatchAnswer, ErrorBody> {
         let path = format!("/v1/sessions/{}/batch", self.id);
         let within = self.client.within();
         let call = ApiRequest {
@@ -259,8 +314,8 @@ impl Session {
 
         let mut pause = PAUSE_MIN;
         loop {
-            match self.client.ask(&call).await {
-                Ok(answer) => return Ok(answer),
+            match self.ask(&call, names).await {
+                Ok(TimedAnswer { answer, .. }) => return Ok(answer),
                 Err(Error::Refused { body, .. }) => return Err(*body),
                 Err(_) => sleep(jittered(pause)).await,
             }

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use rustix::process::{Pid, Signal, kill_process};
@@ -12,7 +13,9 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::serve;
-use crate::harness::{Cluster, LEASE, eventually, in_time, patience, scaled};
+use crate::harness::{
+    Cluster, LEASE, LaggingLink, eventually, in_time, let_pass, patience, scaled,
+};
 
 /// Worker in a process of its own, which is killed when this value is dropped.
 struct WorkerProcess {
@@ -182,6 +185,24 @@ async fn a_worker_keeps_its_names_while_the_leader_changes() {
         granted
     );
     served.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_keeps_its_names_when_a_balancer_picks_a_hanging_gateway_again_and_again() {
+    let cluster = Cluster::start(1, 0).await;
+    let api = cluster.node(1).address("api").to_owned();
+    let balancer = LaggingLink::to(api, Duration::ZERO).await;
+    let client = Client::new(&balancer.address).unwrap();
+    let worker = client.worker("worker-1").lease(scaled(LEASE));
+    let worker = worker.start().await.unwrap();
+    let cart = worker.claim("cart-7").await.unwrap();
+
+    balancer.hang(4);
+    let_pass(scaled(LEASE) * 5 / 4, "a lease without a renewal ends").await;
+
+    let owners = cluster.client().user("cart-7").await.unwrap().connections;
+    let grants: Vec<_> = owners.iter().map(|owner| owner.granted).collect();
+    assert_eq!(grants, [cart.granted()]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

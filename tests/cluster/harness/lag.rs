@@ -17,6 +17,7 @@ pub struct LaggingLink {
     pub address: String,
     /// Text in the first bytes of the connections that are cut off.
     cut_off: watch::Sender<Option<&'static str>>,
+    hangs: mpsc::UnboundedSender<usize>,
     _tasks: JoinSet<()>,
 }
 
@@ -26,10 +27,26 @@ impl LaggingLink {
         let (address, mut tasks) = (listener.local_addr().unwrap().to_string(), JoinSet::new());
         let cut_off = watch::Sender::new(None);
         let holding = cut_off.subscribe();
+        let (hangs, mut ordered_hangs) = mpsc::unbounded_channel();
         tasks.spawn(async move {
             let mut links = JoinSet::new();
-            while let Ok((client, _)) = listener.accept().await {
-                if let Ok(server) = TcpStream::connect(&server).await {
+            let mut hangs_left = 0;
+            let mut hanging = Vec::new();
+            loop {
+                let accepted = tokio::select! {
+                    accepted = listener.accept() => accepted,
+                    Some(count) = ordered_hangs.recv() => {
+                        hangs_left = count;
+                        links.abort_all();
+                        continue;
+                    }
+                };
+                let Ok((client, _)) = accepted else { return };
+
+                if hangs_left > 0 {
+                    hangs_left -= 1;
+                    hanging.push(client);
+                } else if let Ok(server) = TcpStream::connect(&server).await {
                     links.spawn(pass_on(client, server, lag, holding.clone()));
                 }
             }
@@ -37,6 +54,7 @@ impl LaggingLink {
         Self {
             address,
             cut_off,
+            hangs,
             _tasks: tasks,
         }
     }
@@ -45,6 +63,12 @@ impl LaggingLink {
     /// a partition. The empty name stands for all connections.
     pub fn cut_off(&self, name: &'static str) {
         self.cut_off.send_replace(Some(name));
+    }
+
+    /// Closes the open connections, and leaves the next `count` without an answer, as a balancer
+    /// before a frozen gateway may.
+    pub fn hang(&self, count: usize) {
+        self.hangs.send(count).unwrap();
     }
 
     /// Lets all bytes go on.

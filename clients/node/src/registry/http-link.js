@@ -8,11 +8,19 @@ import { RETRY_MS, needsMemberRules } from './session.js';
 
 /**
  * @import { Cluster } from '../cluster.js'
+ * @import { Endpoint } from '../endpoint.js'
  * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
  * @import { Service } from '../service.js'
  * @import { Log } from './log.js'
- * @import { Session } from './session.js'
+ * @import { Renewal, Session } from './session.js'
+ * @typedef {{ answer: Renewal, sentAt: number }} SyncResponse
  */
+
+/** Copies of a small, late `sync` in each interval of renewals. */
+const COPIES_PER_RENEWAL = 4;
+
+/** Size that adds one pause between two copies, so that they add little load to a busy cluster. */
+const BYTES_PER_PAUSE = 16 * 1024;
 
 export class HttpLink {
   #session;
@@ -102,23 +110,75 @@ export class HttpLink {
 
   async #sync() {
     const batch = this.#session.batch();
-    const body = json(this.#startsOver ? this.#identity : { ...this.#identity, session: this.#session.id, ...batch });
-    const sentAt = performance.now();
+    const fields = this.#startsOver ? this.#identity : { ...this.#identity, session: this.#session.id, ...batch };
 
-    let answer;
+    let response;
     try {
-      answer = await this.#cluster.attempt({ method: 'POST', path: '/v1/sessions:sync', body });
+      response = await this.#send(fields);
     } catch (error) {
       if (error instanceof SwitchboardError && error.status === 400 && needsMemberRules(batch)) this.#passOldProcess();
       throw error;
     }
 
+    const { answer, sentAt } = response;
     this.#startsOver = false;
     this.#session.renew(answer, sentAt, batch);
     if (!answer.error) return;
 
     this.#cluster.rotate();
     throw new Error(answer.error.message);
+  }
+
+  /**
+   * Sends a `sync`, and copies of it while it is late and the session may live. Behind a balancer,
+   * only many requests lead past a gateway that hangs.
+   * @param {object} fields
+   * @returns {Promise<SyncResponse>} the first success, or the failure of the original
+   */
+  async #send(fields) {
+    const { renewEveryMs } = this.#session;
+    const request = syncRequest(fields);
+    const pauseMs = (renewEveryMs / COPIES_PER_RENEWAL) * (1 + request.body.length / BYTES_PER_PAUSE);
+    const sentAt = performance.now();
+    const settled = new AbortController();
+    let copies = 0;
+    let timer;
+
+    try {
+      return await new Promise((resolve, reject) => {
+        const { signal } = settled;
+        this.#cluster.attempt({ ...request, signal }).then((answer) => resolve({ answer, sentAt }), reject);
+
+        const copy = () => {
+          if (!this.#session.mayLive) return;
+          copies++;
+          this.#sendCopy(fields, copies, signal).then(resolve, () => {});
+          timer = setTimeout(copy, pauseMs);
+        };
+        // The leader gathers renewals, so even a healthy one may take most of the first pause.
+        timer = setTimeout(copy, 2 * pauseMs);
+      });
+    } finally {
+      clearTimeout(timer);
+      if (copies > 0) settled.abort();
+    }
+  }
+
+  /**
+   * @param {object} fields
+   * @param {number} number of the copy, from 1
+   * @param {AbortSignal} signal
+   * @returns {Promise<SyncResponse>}
+   */
+  async #sendCopy(fields, number, signal) {
+    const endpoints = [...this.#cluster.inTurn()];
+    const endpoint = /** @type {Endpoint} */ (endpoints[number % endpoints.length]);
+    this.#session.weakenLateTakeovers();
+
+    const sentAt = performance.now();
+    const answer = await this.#cluster.send(endpoint, { ...syncRequest(fields), signal }, this.#session.renewEveryMs);
+    if (endpoint !== endpoints[0]) this.#cluster.rotate();
+    return { answer, sentAt };
   }
 
   /** Avoids a process of 0.4.0. After the lease, a session without members is better than none. */
@@ -147,6 +207,11 @@ export class HttpLink {
       };
     });
   }
+}
+
+/** @param {object} fields */
+function syncRequest(fields) {
+  return { method: 'POST', path: '/v1/sessions:sync', body: json(fields) };
 }
 
 /**

@@ -126,6 +126,10 @@ export class Session {
     return this.#unsent.size > 0 || this.topics.hasUnsent || this.members.hasUnsent;
   }
 
+  get renewEveryMs() {
+    return this.#renewEveryMs;
+  }
+
   /** Longest pause before the next request, if nothing is unsent. */
   get pauseMs() {
     return this.#pending.size > 0 ? RETRY_MS : Math.min(this.#renewEveryMs, this.members.retryInMs);
@@ -337,9 +341,7 @@ export class Session {
       if (this.#inFlight.length > 0) this.#seq++;
     }
 
-    for (const [operation, entry] of this.#takeovers) {
-      if (isLate(entry)) operation.policy = 'oldest_wins';
-    }
+    this.weakenLateTakeovers();
 
     const ops = this.#inFlight;
     return {
@@ -348,6 +350,13 @@ export class Session {
       pending: [...this.#pending].slice(0, CHANGES_MAX),
       member_rules: this.members.rules.isOutdated || undefined,
     };
+  }
+
+  /** Changes the operations of the latest batch, so that a late one displaces nobody. */
+  weakenLateTakeovers() {
+    for (const [operation, entry] of this.#takeovers) {
+      if (isLate(entry)) operation.policy = 'oldest_wins';
+    }
   }
 
   /**

@@ -1,8 +1,11 @@
 """Link of a session to the cluster by HTTP, for a server with a `deliver_url`."""
 
 import asyncio
+import itertools
 import time
 import uuid
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
@@ -11,10 +14,22 @@ from ._lost_pushes import LostPushes
 from ._memberships import has_member_content
 from ._reporting import cause_of, log
 from ._session import RETRY, Session
+from ._spare_attempts import abandon, endless_turns, race
 from ._transport import AsyncTransport
 
 BAD_REQUEST = 400
 """Status with which a process from before member rules refuses them."""
+
+COPIES_PER_RENEWAL = 4
+"""Copies of a small, late `sync` in each interval of renewals."""
+
+BYTES_PER_PAUSE = 16 << 10
+"""Size that adds one pause between two copies, so that they add little load to a busy cluster."""
+
+
+class Renewal(NamedTuple):
+    answer: Json
+    sent: float
 
 
 class HttpLink:
@@ -79,9 +94,8 @@ class HttpLink:
             request = self._session.next_request()
         body = present({**self._identity, "session": self._session.id, **request})
 
-        sent = time.monotonic()
         try:
-            answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body), turn)
+            answer, sent = await self._send(body, turn)
         except SwitchboardError as error:
             self._has_met_old_process |= error.status == BAD_REQUEST and has_member_content(request)
             raise
@@ -89,6 +103,37 @@ class HttpLink:
         self._needs_new_session = False
         self._session.renew(answer, sent, request)
         self._session.note_recovery()
+
+    async def _send(self, body: Json, turn: Round) -> Renewal:
+        """Sends a `sync`, and copies of it while it is late. Returns the first success, or raises
+        the failure of the original."""
+        call = _sync_call(body)
+        pause = self._session.renew_every / COPIES_PER_RENEWAL * (1 + len(call.body or b"") / BYTES_PER_PAUSE)
+        # The leader gathers renewals, so even a healthy one may take most of the first pause.
+        pauses = itertools.chain([2 * pause], itertools.repeat(pause))
+        turns = endless_turns(self._transport.cluster)
+
+        sent = time.monotonic()
+        original = asyncio.create_task(self._transport.attempt(call, turn))
+        try:
+            if self._session.may_live() and (copy := await race(original, pauses, lambda: self._copy(body, turns))):
+                turn.avoid()
+                return copy
+            return Renewal(await original, sent)
+        finally:
+            abandon(original)
+
+    async def _copy(self, body: Json, turns: Iterator[Round]) -> Renewal | None:
+        if not self._session.may_live():
+            return None
+
+        self._session.weaken_late_takeovers()
+        sent = time.monotonic()
+        try:
+            answer = await self._transport.attempt(_sync_call(body), next(turns), self._session.renew_every)
+        except SwitchboardError:
+            return None
+        return Renewal(answer, sent)
 
 
 async def end_session(session: Session, transport: AsyncTransport, deadline: float | None = None) -> None:
@@ -98,6 +143,10 @@ async def end_session(session: Session, transport: AsyncTransport, deadline: flo
             await transport.run(_call("DELETE", f"/v1/sessions/{session.id}", {"fenced": True}, deadline))
     except SwitchboardError as error:
         log.warning("Switchboard: the session %s ends with its lease: %s", session.id, error)
+
+
+def _sync_call(body: Json) -> Call[Json]:
+    return _call("POST", "/v1/sessions:sync", body)
 
 
 def _call(method: str, path: str, body: Json, deadline: float | None = None) -> Call[Json]:

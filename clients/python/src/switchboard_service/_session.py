@@ -85,7 +85,7 @@ class Session:
         """Whether the application has dropped the registry."""
         self._draining = draining
         self._serve_until = 0.0
-        self._renew_every = RETRY
+        self.renew_every = RETRY
         self._is_outage = False
         """Whether requests have had no results for `OUTAGE`."""
         self._outage_timer: asyncio.TimerHandle | None = None
@@ -311,15 +311,19 @@ class Session:
             if self._batch:
                 self._seq += 1
 
-        for operation, registration in self._takeovers:
-            if is_late(registration):
-                operation["policy"] = "oldest_wins"
+        self.weaken_late_takeovers()
 
         pending = list(itertools.islice(self._pending, CHANGES_MAX))
         request = present({"seq": self._seq if self._batch else None, "ops": self._batch, "pending": pending})
         if self.memberships.rules.is_behind:
             request["member_rules"] = True
         return request
+
+    def weaken_late_takeovers(self) -> None:
+        """Changes the operations of the latest request, so that a late one displaces nobody."""
+        for operation, registration in self._takeovers:
+            if is_late(registration):
+                operation["policy"] = "oldest_wins"
 
     def expect_results(self) -> None:
         """Starts the time after which missing results are an outage."""
@@ -331,7 +335,7 @@ class Session:
         from `sent`. Raises the error of a batch that has no results."""
         self.answered = time.monotonic()
         self._serve_until = sent + answer["serve_ms"] / 1000
-        self._renew_every = answer["renew_every_ms"] / 1000
+        self.renew_every = answer["renew_every_ms"] / 1000
         self.revision = answer["revision"]
         if answer.get("warning"):
             log.warning("Switchboard: %s", answer["warning"])
@@ -358,7 +362,7 @@ class Session:
 
     def may_live(self) -> bool:
         """Whether the lease may still run. It outlasts the time of serving by one renewal."""
-        return self._serve_until > 0 and time.monotonic() < self._serve_until + self._renew_every
+        return self._serve_until > 0 and time.monotonic() < self._serve_until + self.renew_every
 
     def fence(self) -> None:
         """Stops serving exclusive users, because the session is over."""
@@ -377,7 +381,7 @@ class Session:
         if self._unsent or self.topics.unsent or self.memberships.has_work:
             return
 
-        seconds = RETRY if self._pending else self._renew_every
+        seconds = RETRY if self._pending else self.renew_every
         if self.memberships.refused:
             seconds = min(seconds, PROBE_PAUSE)
         await pause(seconds, unless=self._changed)

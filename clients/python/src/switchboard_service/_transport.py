@@ -130,9 +130,9 @@ class AsyncTransport:
         except SwitchboardError as error:
             return call.recover(error)
 
-    async def attempt(self, call: Call[T], turn: Round) -> T:
+    async def attempt(self, call: Call[T], turn: Round, within: float | None = None) -> T:
         """Sends a call once, to the next address of a round."""
-        request = turn.request(call, self.cluster.attempt)
+        request = turn.request(call, within or self.cluster.attempt)
         return call.read(await self._send(call, request), False)
 
     async def call_client(self, call: ClientCall) -> CallResult:
