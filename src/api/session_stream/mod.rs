@@ -20,6 +20,7 @@ mod pushes;
 mod refusals;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -30,6 +31,7 @@ use switchboard_directory::Role;
 use switchboard_push::carrier::Carrier;
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
+use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::stream_report::StreamOrigin;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +45,10 @@ use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 const PATH: &str = "/v1/sessions:stream";
+
+/// Age up to which the view shows that this gateway reaches the directory. An idle view is younger,
+/// and a process doubts its carrier later.
+const CONTACT_AGE_MAX: Duration = Duration::from_millis(1500);
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Gateway, Reach::All),
@@ -84,6 +90,11 @@ async fn upgrade(
     if *carrier.is_draining.borrow() {
         return Err(unavailable("this gateway is draining; use another one"));
     }
+    if !reaches_directory(&api).await {
+        return Err(unavailable(
+            "this gateway reaches no majority of the directory nodes; use another one",
+        ));
+    }
 
     let permit = api.watches.try_take(caller.tenant.app(), 1);
     let Some(permit) = permit.filter(|_| api.limits.has_headroom()) else {
@@ -105,6 +116,18 @@ async fn upgrade(
     let upgraded = hyper::upgrade::on(&mut request);
     tasks.run(async move { serve(upgraded, &peer, permit).await });
     Ok(accepted)
+}
+
+/// Whether an `attach` can succeed here. A process takes the first gateway that greets it, so one
+/// that is cut off must not greet.
+async fn reaches_directory(api: &Api) -> bool {
+    let age = api.backend.view().staleness();
+    if age.is_some_and(|age| age <= CONTACT_AGE_MAX) {
+        return true;
+    }
+
+    // An `attach` needs no current view, and neither does this linearizable read.
+    api.ask(DirectoryRequest::Find(Vec::new())).await.is_ok()
 }
 
 /// Serves a stream, which holds `permit` until its socket is closed.

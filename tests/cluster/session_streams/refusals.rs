@@ -5,7 +5,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::LONG_MS;
 use super::process::Stream;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, eventually};
 
 /// Open pushes that a carrier takes on one stream.
 const PUSHES_MAX: usize = 16_384;
@@ -122,4 +122,27 @@ async fn a_sync_takes_as_many_short_operations_as_over_http() {
             .0,
         413
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_is_cut_off_from_the_directory_greets_no_process() {
+    let mut cluster = Cluster::found(1);
+    let link = cluster.start_node_behind_link().await;
+    let flags = ["--directory", &link.address];
+    cluster.start_gateway_with("gw-1", &flags).await;
+    cluster.wait_ready().await;
+    let api = cluster.gateway("gw-1").api();
+
+    link.cut_off("");
+    let (status, why) = eventually("the gateway refuses a stream", async || {
+        Stream::try_open(&api, None).await.err()
+    })
+    .await;
+    assert_eq!(status, 503, "{why}");
+
+    link.heal();
+    let stream = eventually("the gateway takes a stream", async || {
+        Stream::try_open(&api, None).await.ok()
+    });
+    stream.await.attached("chat", 1, None).await;
 }
