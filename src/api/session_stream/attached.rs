@@ -173,7 +173,7 @@ impl<'a> AttachedStream<'a> {
         // A `select!` would poll all parts for each frame.
         let mut parts = FuturesUnordered::from_iter([
             self.read(source, &pushes).boxed(),
-            self.write(sink).boxed(),
+            self.write(sink).map(|never| match never {}).boxed(),
             self.send_heartbeats(&pushes).boxed(),
             self.tick().map(|never| match never {}).boxed(),
             pushes
@@ -330,7 +330,8 @@ impl<'a> AttachedStream<'a> {
         })
     }
 
-    async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> CloseReason {
+    /// Leaves the end of a broken socket to the reader, because an `end` may still be unread.
+    async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> Infallible {
         loop {
             self.stream().queued().await;
             let unwritten = self.stream().take_unwritten();
@@ -339,8 +340,8 @@ impl<'a> AttachedStream<'a> {
             } else {
                 frames::write(sink, unwritten).await
             };
-            if let Err(end) = written {
-                return end;
+            if written.is_err() {
+                return std::future::pending().await;
             }
         }
     }

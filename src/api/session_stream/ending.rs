@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentCommand, AttachmentId, Revision};
+use switchboard_peer::lease::LEASES;
+use switchboard_runtime::random;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::stream_report::StreamEnd;
@@ -17,6 +19,9 @@ use crate::routes::sessions;
 /// Longest attempt to end the session of a lost stream. It covers an election. A later end could
 /// meet a process that waits for the same majority to attach again.
 const END_WITHIN: Duration = Duration::from_millis(1500);
+
+/// Pause after a failed attempt to carry out an `end`.
+const END_PAUSE: Duration = Duration::from_millis(250);
 
 /// Longest wait for a view that shows whether the process has left a stream for another one.
 const FRESH_WITHIN: Duration = Duration::from_millis(200);
@@ -124,10 +129,7 @@ impl EndedStream<'_> {
         match (self.request, self.reason, self.reattach_within) {
             (EndRequest::Done, ..) => {}
             // A process may exit without a wait for the response.
-            (EndRequest::Open { fenced }, ..) => {
-                let end = sessions::end_session(&self.peer.api, self.id.epoch, fenced);
-                let _ = Deadline::after(END_WITHIN).limit(end).await;
-            }
+            (EndRequest::Open { fenced }, ..) => self.finish_end(fenced).await,
             (_, CloseReason::Unauthorized, _) => {
                 let request = DirectoryRequest::LoseUnauthorized(self.id);
                 self.lose(Duration::ZERO, request).await;
@@ -137,6 +139,29 @@ impl EndedStream<'_> {
                 self.lose(grace, request).await;
             }
             _ => {}
+        }
+    }
+
+    /// Repeats an `end` for up to the longest lease. It can't come too late, because its process
+    /// never attaches the session again.
+    async fn finish_end(&self, fenced: bool) {
+        let epoch = self.id.epoch;
+        let ending = async {
+            while self.state() != AttachmentState::Ended {
+                let result = sessions::end_session(&self.peer.api, epoch, fenced).await;
+                if result.is_ok() {
+                    return;
+                }
+                sleep(random::jittered(END_PAUSE, 0.5)).await;
+            }
+        };
+
+        if Deadline::after(*LEASES.end()).limit(ending).await.is_err() {
+            tracing::warn!(
+                gateway = %self.name,
+                epoch,
+                "no leader has taken the end of a session, which now ends with its lease"
+            );
         }
     }
 

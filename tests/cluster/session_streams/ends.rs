@@ -1,11 +1,14 @@
 //! Causes for the ends of servers and of their users, and the drains of servers.
 
+use std::time::Duration;
+
 use axum::http::Method;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::released_program;
 
 use super::process::Stream;
-use crate::harness::{Cluster, LEASE, PROGRAM, Socket, eventually, in_time, scaled};
+use crate::harness::{Cluster, LEASE, PROGRAM, Socket, eventually, in_time, let_pass, scaled};
 use crate::logout::{path_of, token_secret};
 use crate::tenancy::create_app;
 
@@ -383,4 +386,41 @@ async fn an_upgrade_lifts_the_drains_of_former_servers_and_keeps_those_of_gatewa
         (drained_absent(&cluster).await == [GATEWAY]).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_end_takes_effect_although_its_process_is_gone_before_the_carrier_reads_it() {
+    let cluster = Cluster::start(1, 1).await;
+    let names: Vec<_> = (0..20).map(|number| format!("chat-{number}")).collect();
+    let streams = join_all(names.iter().map(|name| server(&cluster, name))).await;
+
+    cluster.gateway("gw-1").freeze();
+    for mut stream in streams {
+        // The carrier can't write the responses to these requests any more.
+        for _ in 0..200 {
+            stream.begin("sync", json!({})).await;
+        }
+        stream.begin("end", json!({ "fenced": true })).await;
+        stream.reset();
+    }
+    let_pass(Duration::from_secs(1), "a heartbeat becomes due").await;
+    cluster.gateway("gw-1").thaw();
+
+    for name in names {
+        expect_end(&cluster, &name, "closed", "closed").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_end_takes_effect_although_the_leader_answers_long_after_the_stream_has_closed() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let mut stream = server(&cluster, "chat").await;
+
+    cluster.nodes.get_mut(&1).unwrap().kill();
+    stream.begin("end", json!({ "fenced": true })).await;
+    stream.close().await;
+    let_pass(Duration::from_secs(6), "a request to the leader fails").await;
+    cluster.nodes.get_mut(&1).unwrap().restart().await;
+
+    expect_end(&cluster, "chat", "closed", "closed").await;
 }

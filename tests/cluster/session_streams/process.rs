@@ -298,6 +298,14 @@ impl Stream {
             .is_ok()
     }
 
+    /// Ends the connection as the exit of a process with unread frames does.
+    pub fn reset(self) {
+        let socket = self.socket.get_ref();
+        // This sends the bytes that wait for an acknowledgement.
+        socket.set_nodelay(true).unwrap();
+        socket.set_zero_linger().unwrap();
+    }
+
     /// Closes the stream with a close frame.
     pub async fn close(mut self) {
         // The carrier may have closed it first.
