@@ -229,14 +229,18 @@ async fn the_end_of_a_key_or_an_app_names_its_servers() {
     operator.until("keys", 0, &[of_key, of_app]).await;
     operator.until("keys -o json", 0, &[r#""servers":2"#]).await;
 
-    // These commands can't be repeated, so they may also admit that a report was late.
+    // These commands can't be repeated, so they ask the carrier, whose own report is never late.
+    let at_carrier = Operator {
+        api: cluster.gateway("gw-1").api(),
+        key: operator.key.clone(),
+    };
+    at_carrier.until("keys", 0, &[of_key, of_app]).await;
     for (line, servers) in [
         ("keys revoke chat-1", of_key),
         ("apps update shop --enabled=false", of_app),
     ] {
-        let done = operator.run(line).await;
-        let is_named = says(&done, 0, &[&format!("this cuts off {servers}.")]);
-        assert!(is_named || says(&done, 0, &["may cut off"]), "{done:?}");
+        let warning = format!("this cuts off {servers}.");
+        at_carrier.expect(line, 0, &[&warning]).await;
     }
 
     operator
