@@ -56,6 +56,7 @@ jobs:
           - lifetime
           - mutants
           - brokers
+          - balancers
           - chart
           - deployments
           - machines

@@ -1,6 +1,7 @@
 //! Proxy configurations of `docs/operate/proxies.md` and `deploy/haproxy.cfg`. All of them stand in
 //! front of one cluster, and go through the same faults with the same kinds of clients.
 
+mod leases;
 pub mod programs;
 
 use axum::http::{HeaderMap, HeaderValue, Method, header};

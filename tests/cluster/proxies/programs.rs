@@ -26,6 +26,7 @@ enum Source {
     Compose,
     /// That of HAProxy, changed so that it forwards TCP, as a Service of Kubernetes does.
     Tcp,
+    Text(&'static str),
 }
 
 pub const NGINX: Configuration = Configuration {
@@ -39,6 +40,25 @@ pub const HAPROXY: Configuration = Configuration {
     name: "haproxy",
     program: "haproxy",
     source: Source::Manual,
+    command: haproxy,
+};
+
+/// Service of Kubernetes before a probe has failed: each connection goes to a random gateway.
+pub const RANDOM: Configuration = Configuration {
+    name: "random",
+    program: "haproxy",
+    source: Source::Text(
+        "listen api
+            bind :80
+            bind :8080
+            balance random(1)
+            retries 0
+            timeout connect 75s
+            timeout client 75s
+            timeout server 75s
+            server gw-1 10.0.0.21:8100 weight 256
+            server gw-2 10.0.0.22:8100 weight 256\n",
+    ),
     command: haproxy,
 };
 
@@ -144,6 +164,7 @@ impl Configuration {
                     .filter(|line| !is_of_http(line))
                     .collect()
             }
+            Source::Text(text) => text.to_owned(),
             Source::Compose => {
                 let text = read("deploy/haproxy.cfg")
                     .replace("bind :8000", "bind :80")
