@@ -202,7 +202,7 @@ impl ApiClient {
             let mut headers = self.headers(api);
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             if let Some((name, value)) = extra {
-                headers.append(name, value);
+                headers.insert(name, value);
             }
 
             let url = format!("{api}{path}");

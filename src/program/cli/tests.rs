@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Response, StatusCode};
 use clap::Parser;
+use switchboard_push::storage::backup::BackupEncoder;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{ServeLimits, serve};
 use switchboard_wire::http::Gateways;
@@ -29,8 +30,7 @@ struct Line {
 struct Server {
     url: String,
     seen: Arc<Mutex<Vec<String>>>,
-    /// Headers with a key.
-    keys: Arc<Mutex<Vec<String>>>,
+    headers: Arc<Mutex<Vec<String>>>,
     stop: CancellationToken,
     _served: JoinHandle<()>,
 }
@@ -40,8 +40,8 @@ impl Server {
         let seen: Arc<Mutex<Vec<String>>> = Arc::default();
         let answers = Arc::new(Mutex::new(answers.to_vec()));
         let noted = Arc::clone(&seen);
-        let keys: Arc<Mutex<Vec<String>>> = Arc::default();
-        let noted_keys = Arc::clone(&keys);
+        let headers: Arc<Mutex<Vec<String>>> = Arc::default();
+        let noted_headers = Arc::clone(&headers);
         let router = Router::new().fallback(move |request: Request| {
             noted
                 .lock()
@@ -51,10 +51,7 @@ impl Server {
                 .headers()
                 .iter()
                 .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
-            noted_keys
-                .lock()
-                .unwrap()
-                .extend(headers.filter(|header| header.contains("swk_")));
+            noted_headers.lock().unwrap().extend(headers);
             let mut answers = answers.lock().unwrap();
             let (status, body) = if answers.len() > 1 {
                 answers.remove(0)
@@ -80,14 +77,21 @@ impl Server {
         Self {
             url,
             seen,
-            keys,
+            headers,
             stop,
             _served: served,
         }
     }
 
+    /// Takes the headers of all requests, and returns those that contain this text.
+    fn headers_with(&self, text: &str) -> Vec<String> {
+        let mut headers = std::mem::take(&mut *self.headers.lock().unwrap());
+        headers.retain(|header| header.contains(text));
+        headers
+    }
+
     fn keys(&self) -> Vec<String> {
-        std::mem::take(&mut self.keys.lock().unwrap())
+        self.headers_with("swk_")
     }
 
     fn seen(&self) -> Vec<String> {
@@ -554,4 +558,21 @@ fn apis_and_messages_are_checked_before_anything_is_sent() {
     assert!(parse(&["kick"]).is_err());
     assert!(parse(&["kick", "a", "--connection", "c-1-2"]).is_err());
     assert!(parse(&["kick", "--device", "web"]).is_err());
+}
+
+#[tokio::test]
+async fn a_restore_names_one_type_of_content() {
+    let backup = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&backup, BackupEncoder::default().end()).unwrap();
+    let server = Server::answering(&[(400, INVALID)]).await;
+
+    run(
+        &server.url,
+        &["messages", "restore", backup.path().to_str().unwrap()],
+    )
+    .await;
+    assert_eq!(
+        server.headers_with("content-type"),
+        ["content-type: application/octet-stream"]
+    );
 }
