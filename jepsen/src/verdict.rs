@@ -46,6 +46,9 @@ pub struct CheckResult {
     /// Whether the clients have not reached a minimum number of operations.
     #[serde(skip)]
     pub lacks_operations: bool,
+    /// Fault that has had its intended effect too seldom.
+    #[serde(skip)]
+    pub lacks_fault: Option<String>,
 }
 
 /// A broken promise.
@@ -83,6 +86,7 @@ impl CheckResult {
             figures: BTreeMap::new(),
             anomalies,
             lacks_operations: false,
+            lacks_fault: None,
         };
         checked
             .figures
@@ -104,6 +108,15 @@ impl CheckResult {
     pub fn at_least(mut self, what: &str, wanted: usize, had: usize) -> Self {
         self.lacks_operations |= had < wanted;
         self.at_end(what, wanted, had)
+    }
+
+    /// Like [`Self::at_least`], for the effects of one fault. The run goes on with that fault.
+    #[must_use]
+    pub fn at_least_under(mut self, fault: &str, what: &str, wanted: usize, had: usize) -> Self {
+        if had < wanted {
+            self.lacks_fault = Some(fault.to_owned());
+        }
+        self.at_least(what, wanted, had)
     }
 
     /// Like [`Self::at_least`], for the final reads. More time under faults does not add to them.

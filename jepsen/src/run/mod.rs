@@ -280,16 +280,15 @@ async fn haunt_until_enough(
         nemesis::haunt(cluster, &faults, &mut rng, recorder, until).await?;
         tokio::time::sleep_until(until).await;
         let history = recorder.history();
-        let is_missing = |fault: &&Fault| coverage::injections(&history, fault.name) == 0;
-        let missing: Vec<Fault> = settings.faults.iter().filter(is_missing).copied().collect();
-        let lacks_operations = || {
-            settings
-                .workload
-                .checkers
-                .iter()
-                .any(|check| check(&history).lacks_operations)
+        let checkers = settings.workload.checkers.iter();
+        let results: Vec<_> = checkers.map(|check| check(&history)).collect();
+        let is_missing = |fault: &&Fault| {
+            let lacks = |result: &CheckResult| result.lacks_fault.as_deref() == Some(fault.name);
+            coverage::injections(&history, fault.name) == 0 || results.iter().any(lacks)
         };
-        if extensions == EXTENSIONS_MAX || missing.is_empty() && !lacks_operations() {
+        let missing: Vec<Fault> = settings.faults.iter().filter(is_missing).copied().collect();
+        let lacks_operations = results.iter().any(|result| result.lacks_operations);
+        if extensions == EXTENSIONS_MAX || missing.is_empty() && !lacks_operations {
             break;
         }
         (faults, time) = (

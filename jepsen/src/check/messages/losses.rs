@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::history::{History, Kind, Operation};
 
 /// Fault in which two servers take messages, each at its own offsets.
-const FAILOVER: &str = "store-failover";
+pub(super) const FAILOVER: &str = "store-failover";
 
 /// Return to older files. With `in_place` they show nothing, like a snapshot of the disk.
 const ROLLBACK: &str = "store-rollback";

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{History, Kind};
 use crate::verdict::{Anomaly, CheckResult};
-use losses::Losses;
 pub use losses::MOVE_STORE;
+use losses::{FAILOVER, Losses};
 use readers::Readers;
 use streams::Streams;
 
@@ -35,6 +35,10 @@ pub const RETAINED: &str = "retained";
 
 /// Prefix of the messages that this fault sends.
 pub const ORPHAN: &str = "orphan-";
+
+/// Failovers that have to test the gap for a former master. A gap with another cause can hide a
+/// missing one.
+const TESTED_FAILOVERS_MIN: usize = 2;
 
 /// Event at a client. A stream is named by its path in the HTTP API: `topics/news`, `users/alice`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,6 +129,12 @@ fn check(history: &History, losses: &Losses) -> CheckResult {
             .iter()
             .any(|fault| names.contains(&fault.f()) && fault.kind() == Kind::Ok)
     };
+    let failovers = if has(&[FAILOVER]) {
+        TESTED_FAILOVERS_MIN
+    } else {
+        0
+    };
+
     CheckResult::new("messages", &["I14"], summary, anomalies)
         .figure("messages_in_gaps", counts.in_gaps)
         .figure("refused", streams.refused())
@@ -149,6 +159,12 @@ fn check(history: &History, losses: &Losses) -> CheckResult {
             counts.live_orphans,
         )
         .at_least("gaps", usize::from(has(&losses::CERTAIN)), counts.gaps)
+        .at_least_under(
+            FAILOVER,
+            "failovers_with_a_late_message",
+            failovers,
+            counts.tested_splits.len(),
+        )
 }
 
 fn anomaly(name: &str, what: String, events: &[usize]) -> Anomaly {

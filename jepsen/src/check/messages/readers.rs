@@ -30,6 +30,9 @@ pub(super) struct Counts {
     pub(super) starts_with_gap: usize,
     /// Messages from the time before a service subscribed a topic again.
     pub(super) recovered_after_service: usize,
+    /// Ends of the splits in which a missing second gap would have shown: the former master took a
+    /// message after a client's first gap, and that client got a message before the next loss.
+    pub(super) tested_splits: BTreeSet<u64>,
 }
 
 /// One client in one stream.
@@ -47,6 +50,8 @@ struct Cursor {
     /// Passed messages that no gap has followed since they were sent, with the start of their first
     /// attempts and their events.
     unannounced: BTreeMap<String, (u64, usize)>,
+    /// End of the last split that has owed this client a second gap.
+    second_gap_by: Option<u64>,
     /// Start of the stream on this connection, until `synced`.
     start: Option<Start>,
 }
@@ -380,10 +385,22 @@ impl<'a> Readers<'a> {
             cursor
                 .unannounced
                 .retain(|_, (began, _)| *began > event.time);
+
+            for (lost, (began, _)) in &cursor.unannounced {
+                if !self.streams.is_stored_after(stream, lost, to) {
+                    cursor.second_gap_by = Some(self.losses.end_of_split(*began));
+                }
+            }
         }
         let Some(name) = message else { return };
         cursor.unannounced.remove(name);
         let sent = self.streams.began(stream, name);
+        if let Some(end) = cursor.second_gap_by.take_if(|end| *end < sent)
+            && !self.losses.between(end + 1, event.time)
+        {
+            self.counts.tested_splits.insert(end);
+        }
+
         let is_overdue =
             |_: &String, (began, _): &mut (u64, usize)| self.losses.end_of_split(*began) < sent;
         let overdue: Vec<_> = cursor.unannounced.extract_if(.., is_overdue).collect();

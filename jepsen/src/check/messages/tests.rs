@@ -523,6 +523,37 @@ fn a_message_at_a_former_master_needs_a_gap_after_it_was_sent() {
 }
 
 #[test]
+fn failovers_count_only_if_a_missing_second_gap_would_show() {
+    let judged = |has_late_message: bool, has_next_message: bool| {
+        let mut story = busy();
+        for start in [200, 300] {
+            story.0.fault(FAILOVER, Value::Null);
+            story.gap(start);
+            if has_late_message {
+                story.store(&format!("late-{start}"), start - 1);
+            }
+            story.gap(start + 50);
+            story.0.fault("store-failover-end", Value::Null);
+            if has_next_message {
+                let next = format!("next-{start}");
+                story
+                    .store(&next, start + 51)
+                    .push("ann", &next, start + 51);
+            }
+        }
+
+        story.frame("bob", "gap", 351, Frame::default());
+        let result = redis(&story.end("ann").end("bob").0.history());
+        (result.verdict, result.lacks_fault)
+    };
+
+    let starved = (Verdict::Unknown, Some(FAILOVER.to_owned()));
+    assert_eq!(judged(true, true), (Verdict::Valid, None));
+    assert_eq!(judged(false, true), starved);
+    assert_eq!(judged(true, false), starved);
+}
+
+#[test]
 fn a_simultaneous_fault_prolongs_a_loss_in_redis() {
     let mut story = Story::new();
     story.0.fault("pause", Value::Null);
