@@ -360,7 +360,7 @@ pub(crate) const METRICS: &[Metric] = &[
     gauge("switchboard_bridge_sources", "Channels and streams of Redis that this bridge serves."),
     gauge("switchboard_bridge_waiting", "Messages that have no outcome yet."),
     gauge("switchboard_bridge_lag", "Messages in a stream or topic that have no outcome yet."),
-    counter(BRIDGE, "switchboard_bridge_interruptions_total", "Times that the subscription to a channel broke.").without_process(),
+    counter(BRIDGE, "switchboard_bridge_interruptions_total", "Times that the subscription to a channel broke, or that Kafka lost an offset.").without_process(),
     histogram("switchboard_bridge_delivery_duration_seconds", "Time from the arrival of a message to its outcome."),
     counter(BRIDGE, "switchboard_bridge_changes_total", "Changes that the broker has stored.").without_process(),
     counter(BRIDGE, "switchboard_bridge_gaps_total", "Times that changes were missing.").without_process(),

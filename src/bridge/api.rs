@@ -331,7 +331,7 @@ impl Api {
         state
     }
 
-    /// Opens a watch of the changes after a mark.
+    /// Opens a watch of the changes after a mark, at any API that retains them.
     ///
     /// # Errors
     /// When the changes are gone, or the API can't serve them now.
@@ -340,10 +340,33 @@ impl Api {
         filter: &WatchFilter,
         after: &str,
     ) -> Result<ResponseStream, WatchError> {
-        let (turn, target) = self.target();
+        let path = filter.path(after);
+        let first = self.targets.first();
+        let mut oldest = match self.watch_at(first, &path).await {
+            Ok(stream) => return Ok(stream),
+            Err(WatchError::Compacted { oldest }) => oldest,
+            Err(WatchError::Unavailable(error)) => {
+                self.avoid(first, &error.to_string());
+                return Err(WatchError::Unavailable(error));
+            }
+        };
+
+        // A node that has just joined retains less than the others.
+        for turn in self.targets.turns(first).skip(1) {
+            match self.watch_at(turn, &path).await {
+                Ok(stream) => return Ok(stream),
+                Err(WatchError::Compacted { oldest: own }) => oldest = oldest.min(own),
+                Err(WatchError::Unavailable(_)) => {}
+            }
+        }
+        Err(WatchError::Compacted { oldest })
+    }
+
+    async fn watch_at(&self, turn: usize, path: &str) -> Result<ResponseStream, WatchError> {
+        let target = self.targets.at(turn);
         let mut headers = target.headers.clone();
         headers.insert(ACCEPT, HeaderValue::from_static("application/x-ndjson"));
-        let url = format!("{}{}", target.url, filter.path(after));
+        let url = format!("{}{path}", target.url);
 
         let refused = match self
             .client
@@ -362,7 +385,6 @@ impl Api {
             },
             Err(error) => error.into(),
         };
-        self.avoid(turn, &error.to_string());
         Err(WatchError::Unavailable(error))
     }
 }

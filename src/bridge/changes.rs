@@ -14,6 +14,7 @@ use metrics::counter;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
+use switchboard_api::marks;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::{ClientError, ResponseStream};
 use tokio_util::sync::CancellationToken;
@@ -144,6 +145,12 @@ pub trait ChangeLog: Send {
         changes: &[Change],
         position: &Position,
     ) -> impl Future<Output = Result<(), BrokerError>> + Send;
+
+    /// Makes the position of the last changes durable, because no others follow for now.
+    fn flush(
+        &mut self,
+        position: &Position,
+    ) -> impl Future<Output = Result<(), BrokerError>> + Send;
 }
 
 /// Changes to copy, and their beginning in a new log.
@@ -169,11 +176,13 @@ pub async fn copy(
         request,
         health,
         last: None,
+        has_broker_failed: false,
     };
 
     let mut backoff = Backoff::default();
     while !stop.is_cancelled() {
         if let Err(error) = copier.follow(&stop, &mut backoff).await {
+            copier.has_broker_failed |= matches!(error, CopyError::Broker(_));
             copier.health.fails(&error.to_string());
         }
         if stop.run_until_cancelled(backoff.pause()).await.is_none() {
@@ -202,6 +211,8 @@ struct Copier<'a, L> {
     health: PartHealth,
     /// Last stored position. A broker that has lost its data gets the changes after it.
     last: Option<Position>,
+    /// Whether the broker has failed since its last write. A broker can refuse only the writes.
+    has_broker_failed: bool,
 }
 
 impl<L: ChangeLog> Copier<'_, L> {
@@ -217,7 +228,7 @@ impl<L: ChangeLog> Copier<'_, L> {
             Err(WatchError::Unavailable(error)) => return Err(error.into()),
             Err(WatchError::Compacted { oldest }) => {
                 let now = Position {
-                    mark: oldest.to_string(),
+                    mark: retained_part(&position.mark, oldest),
                     ..position.clone()
                 };
                 return self
@@ -225,20 +236,32 @@ impl<L: ChangeLog> Copier<'_, L> {
                     .await;
             }
         };
-        self.health.works();
+        if !self.has_broker_failed {
+            self.health.works();
+        }
 
         // Storing is never cancelled in the middle.
-        while let Some(batch) = stop.run_until_cancelled(batch(&mut stream)).await {
-            let Some(Batch { changes, mark }) = batch? else {
-                return Ok(());
+        let end = loop {
+            let Batch { changes, mark } = match stop.run_until_cancelled(batch(&mut stream)).await {
+                Some(Ok(Some(batch))) => batch,
+                Some(Err(error)) => break Err(error),
+                Some(Ok(None)) | None => break Ok(()),
             };
-            if mark != position.mark || !changes.is_empty() {
+            if mark == position.mark && changes.is_empty() {
+                self.health.expect_answer(self.log.flush(&position)).await?;
+            } else {
                 position.mark = mark;
                 self.store(&changes, &position).await?;
             }
+
+            self.has_broker_failed = false;
+            self.health.works();
             *backoff = Backoff::default();
-        }
-        Ok(())
+        };
+
+        // A watch from an earlier mark may hide a return whose `user.offline` the log has already.
+        self.health.expect_answer(self.log.flush(&position)).await?;
+        end
     }
 
     /// Position from which to go on in the present cluster.
@@ -278,10 +301,26 @@ impl<L: ChangeLog> Copier<'_, L> {
     }
 
     async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), CopyError> {
-        self.log.store(changes, position).await?;
+        self.health
+            .expect_answer(self.log.store(changes, position))
+            .await?;
         self.last = Some(position.clone());
         counter!("switchboard_bridge_changes_total").increment(changes.len() as u64);
         Ok(())
+    }
+}
+
+/// Mark at which a compacted watch goes on. If only its waiting absences reach back too far, the
+/// changes up to the mark are not repeated.
+fn retained_part(mark: &str, oldest: u64) -> String {
+    let floor = (oldest, None);
+    match marks::read(mark) {
+        Some((place, Some(settled)))
+            if settled != floor && (settled.0..place.0).contains(&oldest) =>
+        {
+            marks::text_with_absences(place, Some(floor))
+        }
+        _ => marks::text(floor),
     }
 }
 
@@ -384,6 +423,20 @@ mod tests {
             let mut changes = Vec::new();
             read(Bytes::from_static(line.as_bytes()), &mut changes).unwrap();
             assert_eq!(changes[0].subject.as_deref(), Some("room:7"));
+        }
+    }
+
+    #[test]
+    fn a_compacted_mark_keeps_its_retained_part() {
+        for (mark, next) in [
+            ("940.1~900.0", "940.1~920"),
+            ("940~920.3", "940~920"),
+            ("910~900", "920"),
+            ("910.1", "920"),
+            ("940~920", "920"),
+            ("940~", "920"),
+        ] {
+            assert_eq!(retained_part(mark, 920), next, "{mark}");
         }
     }
 

@@ -24,14 +24,28 @@ pub enum BrokerError {
     #[cfg(feature = "kafka")]
     #[error("the settings for Kafka can't be used: {0}")]
     KafkaSettings(#[source] KafkaError),
+    /// The consumer has a fatal error, such as another member with its `group.instance.id`.
+    #[cfg(feature = "kafka")]
+    #[error("the bridge can't stay in its consumer group: {0}")]
+    FatalConsumerError(String),
     /// The producer has ended before it reported on a record.
     #[cfg(feature = "kafka")]
     #[error("the producer has ended")]
     ProducerEnded,
-    /// A blocking call of librdkafka has panicked, or was cancelled.
-    #[cfg(feature = "kafka")]
+    /// A task of the bridge has panicked, or was cancelled.
     #[error(transparent)]
-    BlockingCall(#[from] tokio::task::JoinError),
+    Task(#[from] tokio::task::JoinError),
+}
+
+impl BrokerError {
+    /// Whether another start with the same settings would fail, too.
+    pub fn is_about_settings(&self) -> bool {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::KafkaSettings(_) => true,
+            _ => false,
+        }
+    }
 }
 
 /// Text that is no [`Position`](crate::changes::Position).

@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
+
+/// Time after which a missing answer is a problem. The client of Kafka gives up much later.
+const LATE_AFTER: Duration = Duration::from_secs(10);
 
 /// Problems of all parts. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -108,6 +113,17 @@ impl PartHealth {
         if had_problem && self.logs_success.swap(false, Ordering::Relaxed) {
             tracing::info!(part = %self.name, "the bridge works");
         }
+    }
+
+    /// Waits for an answer of the broker, and reports a problem as soon as the answer is late.
+    pub(crate) async fn expect_answer<T>(&self, answer: impl Future<Output = T>) -> T {
+        tokio::pin!(answer);
+        if let Ok(answer) = Deadline::after(LATE_AFTER).limit(&mut answer).await {
+            return answer;
+        }
+
+        self.fails("the broker does not answer");
+        answer.await
     }
 
     /// Reports a problem, after which the part tries again.

@@ -24,6 +24,7 @@ pub mod receiver;
 pub mod redis;
 pub mod rules;
 mod slow_topics;
+mod tasks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +100,7 @@ impl Bridge {
     /// Connects the bridge to a broker until `stop`, and finishes what is under way.
     ///
     /// # Errors
-    /// When a setting of the broker can't be used.
+    /// When a setting of the broker can't be used, or a part of the bridge can't go on.
     pub async fn run(self, broker: Broker, stop: CancellationToken) -> Result<(), BrokerError> {
         let mut roles = Vec::new();
         if broker.has_sources() {
@@ -112,10 +113,7 @@ impl Bridge {
         let api = Arc::clone(&self.api);
         let work = async {
             match broker {
-                Broker::Redis(settings) => {
-                    redis::run(settings, self, stop).await;
-                    Ok(())
-                }
+                Broker::Redis(settings) => redis::run(settings, self, stop).await,
                 #[cfg(feature = "kafka")]
                 Broker::Kafka(settings) => kafka::run(settings, self, stop).await,
             }

@@ -10,29 +10,40 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::future_producer::DeliveryFuture;
-use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
+use rdkafka::producer::{FutureRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
+use switchboard_deadline::Deadline;
 use tokio::time::Instant;
 
-use super::{ANSWER_TIMEOUT, KafkaSettings, call_blocking};
+use super::error_log::ErrorLog;
+use super::producer::{Producer, ProducerClient};
+use super::{ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking};
 use crate::changes::{Change, ChangeId, ChangeLog, Position};
 use crate::error::BrokerError;
 
 /// Interval of commits while there are changes. After a restart, changes of this time are read.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
+/// Silence after which the queue of a client counts as empty. Without any wait, each log line would
+/// end the poll.
+const EMPTY_AFTER: Duration = Duration::from_millis(1);
+
+type PositionClient = BaseConsumer<ErrorLog>;
+
 /// Topic of changes.
 pub(super) struct ChangeTopic {
     topic: Arc<str>,
-    producer: FutureProducer,
-    consumer: Arc<BaseConsumer>,
+    producer: Producer,
+    consumer: Arc<PositionClient>,
     /// Offset after the last known record of each partition.
     ends: BTreeMap<i32, i64>,
     /// Changes after the position that the topic contains already.
     written: HashSet<ChangeId>,
     committed: Option<Instant>,
+    /// Whether changes were stored after the last commit.
+    is_ahead: bool,
 }
 
 /// Offsets of all partitions and the position that they stand for.
@@ -51,11 +62,12 @@ impl ChangeTopic {
 
         Ok(Self {
             topic: topic.into(),
-            producer: settings.producer()?,
-            consumer: Arc::new(config.create()?),
+            producer: Producer::new(settings)?,
+            consumer: Arc::new(config.create_with_context(ErrorLog::default())?),
             ends: BTreeMap::new(),
             written: HashSet::new(),
             committed: None,
+            is_ahead: false,
         })
     }
 
@@ -66,6 +78,8 @@ impl ChangeTopic {
         let consumer = Arc::clone(&self.consumer);
 
         call_blocking(move || {
+            discard_events(&consumer);
+
             let mut offsets = TopicPartitionList::new();
             for (partition, end) in ends {
                 let mut place = offsets.add_partition(&topic, partition);
@@ -77,14 +91,20 @@ impl ChangeTopic {
         .await?;
 
         self.committed = Some(Instant::now());
+        self.is_ahead = false;
         Ok(())
     }
 }
 
+/// Empties the queue of a client without partitions, in which its errors pile up.
+fn discard_events(consumer: &PositionClient) {
+    while consumer.poll(EMPTY_AFTER).is_some() {}
+}
+
 /// Committed position. A new topic begins with its next record.
 fn committed(
-    producer: &FutureProducer,
-    consumer: &BaseConsumer,
+    producer: &ProducerClient,
+    consumer: &PositionClient,
     topic: &str,
 ) -> Result<Checkpoint, KafkaError> {
     // If the brokers create missing topics, they do so for a producer only.
@@ -98,7 +118,7 @@ fn committed(
     let partitions = found.map_or(&[][..], |topic| topic.partitions());
     if partitions.is_empty() {
         return Err(KafkaError::MetadataFetch(
-            rdkafka::types::RDKafkaErrorCode::UnknownTopicOrPartition,
+            RDKafkaErrorCode::UnknownTopicOrPartition,
         ));
     }
 
@@ -109,10 +129,15 @@ fn committed(
 
     let mut ends = BTreeMap::new();
     let mut position = None;
+    let mut has_lost_changes = false;
     let offsets = consumer.committed_offsets(asked, ANSWER_TIMEOUT)?;
     for place in offsets.elements() {
         let (first, end) = consumer.fetch_watermarks(topic, place.partition(), ANSWER_TIMEOUT)?;
         let end = match place.offset() {
+            Offset::Offset(offset) if offset > end => {
+                has_lost_changes = true;
+                end
+            }
             Offset::Offset(offset) => {
                 position = position.or_else(|| place.metadata().parse().ok());
                 // The brokers may have deleted the record at the committed offset.
@@ -124,12 +149,14 @@ fn committed(
         };
         ends.insert(place.partition(), end);
     }
+
+    let position = position.filter(|_| !has_lost_changes);
     Ok(Checkpoint { ends, position })
 }
 
 /// Reads the changes after these offsets, and moves the offsets to the ends.
 fn read(
-    consumer: &BaseConsumer,
+    consumer: &PositionClient,
     topic: &str,
     ends: &mut BTreeMap<i32, i64>,
 ) -> Result<HashSet<ChangeId>, KafkaError> {
@@ -140,9 +167,11 @@ fn read(
     consumer.assign(&places)?;
 
     let mut written = HashSet::new();
-    let mut unread = ends.len();
-    while unread > 0 {
-        match consumer.poll(ANSWER_TIMEOUT) {
+    let mut unread: HashSet<i32> = ends.keys().copied().collect();
+    let mut deadline = Deadline::after(ANSWER_TIMEOUT);
+    let mut cause = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
+    while !unread.is_empty() && !deadline.has_passed() {
+        match consumer.poll(deadline.left()) {
             Some(Ok(record)) => {
                 // Gaps have no number, and are written again at worst.
                 if let Some(json) = record.payload()
@@ -151,24 +180,28 @@ fn read(
                     written.insert(id);
                 }
                 ends.insert(record.partition(), record.offset() + 1);
+                deadline = Deadline::after(ANSWER_TIMEOUT);
             }
-            Some(Err(KafkaError::PartitionEOF(_))) => unread -= 1,
-            Some(Err(error)) => return Err(error),
-            None => {
-                return Err(KafkaError::MessageConsumption(
-                    rdkafka::types::RDKafkaErrorCode::OperationTimedOut,
-                ));
+            Some(Err(KafkaError::PartitionEOF(partition))) => {
+                unread.remove(&partition);
             }
+            // The client tries again, and the error may be about a broker without these partitions.
+            Some(Err(error)) => cause = error,
+            None => {}
         }
     }
 
     consumer.unassign()?;
-    Ok(written)
+    if unread.is_empty() {
+        Ok(written)
+    } else {
+        Err(cause)
+    }
 }
 
 /// Puts a record into the queue of the producer, behind all others.
 fn send(
-    producer: &FutureProducer,
+    producer: &ProducerClient,
     record: FutureRecord<'_, str, [u8]>,
 ) -> Result<DeliveryFuture, BrokerError> {
     producer
@@ -182,11 +215,12 @@ impl ChangeLog for ChangeTopic {
     }
 
     async fn position(&mut self) -> Result<Option<Position>, BrokerError> {
-        let producer = self.producer.clone();
+        let producer = self.producer.client()?;
         let consumer = Arc::clone(&self.consumer);
         let topic = Arc::clone(&self.topic);
 
         let found = call_blocking(move || {
+            discard_events(&consumer);
             let mut checkpoint = committed(&producer, &consumer, &topic)?;
             let written = read(&consumer, &topic, &mut checkpoint.ends)?;
             Ok((checkpoint, written))
@@ -199,6 +233,7 @@ impl ChangeLog for ChangeTopic {
     }
 
     async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), BrokerError> {
+        let producer = self.producer.client()?;
         let mut sent = Vec::with_capacity(changes.len());
         let mut has_gap = false;
         for change in changes {
@@ -208,12 +243,12 @@ impl ChangeLog for ChangeTopic {
 
             let record = || FutureRecord::<str, [u8]>::to(&self.topic).payload(&change.json[..]);
             if let Some(subject) = &change.subject {
-                sent.push(send(&self.producer, record().key(subject))?);
+                sent.push(send(&producer, record().key(subject))?);
             } else {
                 // Readers of every partition have to know of a gap.
                 has_gap = true;
                 for partition in self.ends.keys() {
-                    sent.push(send(&self.producer, record().partition(*partition))?);
+                    sent.push(send(&producer, record().partition(*partition))?);
                 }
             }
         }
@@ -224,9 +259,23 @@ impl ChangeLog for ChangeTopic {
             self.ends.insert(stored.partition, stored.offset + 1);
         }
 
+        self.is_ahead = true;
+        if has_gap {
+            // The changes of another cluster have the same ids.
+            self.written.clear();
+        }
+
         // A gap is committed at once, because `read` would not recognize it after a restart.
         let is_due = self.committed.is_none_or(|at| at.elapsed() >= COMMIT_EVERY);
         if changes.is_empty() || has_gap || is_due {
+            self.commit(position).await?;
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self, position: &Position) -> Result<(), BrokerError> {
+        // A repeated commit shows that the brokers answer, and keeps the offsets from expiring.
+        if self.is_ahead || self.committed.is_none_or(|at| at.elapsed() >= CHECK_EVERY) {
             self.commit(position).await?;
         }
         Ok(())

@@ -4,34 +4,31 @@
 //! Both have pushed them in order and with equal idempotency keys, so clients get each once and in
 //! order.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, Headers};
+use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::threads;
 use tokio_util::sync::CancellationToken;
 
-use super::assignments::{Assignments, Partition};
-use super::offsets::Offsets;
+use super::assignments::Assignments;
+use super::partitions::{Partition, Partitions};
 use super::patterns::{self, is_pattern};
-use super::{ANSWER_TIMEOUT, KafkaSettings, call_blocking};
+use super::{ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking, headers};
 use crate::backoff::Backoff;
 use crate::delivery::Deliveries;
-use crate::health::PartHealth;
+use crate::error::BrokerError;
+use crate::health::{Health, PartHealth};
 use crate::message::{Content, Message};
 
 /// Time without room after which the partitions are paused. Kafka excludes a consumer that reads
 /// nothing for 5 minutes.
 const FULL_MAX: Duration = Duration::from_secs(60);
-
-/// Interval of the checks whether the brokers answer.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Time for which an error of the consumer makes the bridge unready, unless records follow.
 const ERROR_FOR: Duration = Duration::from_secs(15);
@@ -48,10 +45,13 @@ pub(super) struct Place {
 type GroupConsumer = StreamConsumer<Assignments>;
 
 /// Creates the consumer, which has not joined its group yet.
-pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaError> {
+fn create(
+    settings: &KafkaSettings,
+    partitions: Arc<Partitions>,
+) -> Result<GroupConsumer, KafkaError> {
     let pattern_properties = patterns::consumer_properties(settings);
     let mut defaults = vec![
-        // `Assignments` says where a partition begins. This is for an offset that was deleted.
+        // `Partitions` says where a partition begins. This is for an offset that Kafka has lost.
         ("auto.offset.reset", "earliest"),
         ("auto.commit.interval.ms", "1000"),
         ("statistics.interval.ms", "5000"),
@@ -68,68 +68,145 @@ pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaErr
         .set("group.id", &settings.group)
         .set("enable.auto.commit", "true")
         .set("enable.auto.offset.store", "false");
-    config.create_with_context(Assignments::default())
+    config.create_with_context(Assignments::new(partitions))
 }
 
-/// Reads records until `stop`, settles them, and commits.
-pub(super) async fn run(
-    consumer: GroupConsumer,
+/// Reader of all topics. It replaces a client that has failed to join or to find its starts.
+pub(super) struct TopicReader {
     settings: KafkaSettings,
-    mut deliveries: Deliveries<Place>,
+    partitions: Arc<Partitions>,
+    deliveries: Deliveries<Place>,
+    /// Client that has not been used yet.
+    unused: Option<GroupConsumer>,
+    /// Whether the ends of the partitions have yet to be noted as their starts.
+    needs_ends: bool,
     brokers: PartHealth,
     group: PartHealth,
-    stop: CancellationToken,
-) {
-    let consumer = Arc::new(consumer);
-    let joining = join(&consumer, &settings, &brokers);
-    if stop.run_until_cancelled(joining).await.is_some() {
-        tokio::select! {
-            () = forward(&consumer, &settings.group, &mut deliveries, &group, &stop) => {}
-            () = check(&consumer, &settings.topics, &brokers) => {}
-        }
-    }
-
-    // Leaving the group waits for an answer.
-    let _ = threads::run_blocking(move || {
-        consumer.context().count_gaps(&*consumer);
-        // Without a new position there is nothing to commit, which is reported as an error.
-        let _ = consumer.commit_consumer_state(CommitMode::Sync);
-        drop(consumer);
-    })
-    .await;
 }
 
-/// Notes where the partitions end now, and subscribes.
-async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &PartHealth) {
-    // The operator's property overrides `from_start`. Its last value counts, as in the client.
-    let reset = settings
-        .properties
-        .iter()
-        .rfind(|(name, _)| name == "auto.offset.reset");
-    let from_start = reset.map_or(settings.from_start, |(_, to)| {
-        matches!(&**to, "earliest" | "smallest" | "beginning")
-    });
-
-    let mut backoff = Backoff::default();
-    loop {
-        let consumer = Arc::clone(consumer);
-        let settings = settings.clone();
-        let joined = call_blocking(move || {
-            if !from_start {
-                for topic in &settings.topics {
-                    note_ends(&consumer, &settings, topic)?;
-                }
-            }
-            let topics: Vec<_> = settings.topics.iter().map(String::as_str).collect();
-            consumer.subscribe(&topics)
+impl TopicReader {
+    pub(super) fn new(
+        settings: &KafkaSettings,
+        deliveries: Deliveries<Place>,
+        health: &Health,
+    ) -> Result<Self, KafkaError> {
+        // The operator's property overrides `from_start`. Its last value counts, as in the client.
+        let reset = settings
+            .properties
+            .iter()
+            .rfind(|(name, _)| name == "auto.offset.reset");
+        let from_start = reset.map_or(settings.from_start, |(_, to)| {
+            matches!(&**to, "earliest" | "smallest" | "beginning")
         });
 
-        match joined.await {
-            Ok(()) => return,
-            Err(error) => health.fails(&error.to_string()),
-        }
-        backoff.pause().await;
+        let partitions = Arc::default();
+        Ok(Self {
+            settings: settings.clone(),
+            unused: Some(create(settings, Arc::clone(&partitions))?),
+            partitions,
+            deliveries,
+            needs_ends: !from_start,
+            brokers: health.part(format!("Kafka {}", settings.brokers)),
+            group: health.part(format!("group {}", settings.group)),
+        })
     }
+
+    /// Reads records until `stop`, settles them, and commits.
+    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), BrokerError> {
+        let mut backoff = Backoff::default();
+        while !stop.is_cancelled() {
+            let another = || create(&self.settings, Arc::clone(&self.partitions));
+            match self.unused.take().map_or_else(another, Ok) {
+                Ok(consumer) => {
+                    let consumer = Arc::new(consumer);
+                    self.read(&consumer, &stop).await;
+                    leave(consumer).await?;
+                }
+                Err(error) => self.brokers.fails(&error.to_string()),
+            }
+            stop.run_until_cancelled(backoff.pause()).await;
+        }
+        Ok(())
+    }
+
+    /// Reads until `stop`, or until this client can't go on.
+    async fn read(&mut self, consumer: &Arc<GroupConsumer>, stop: &CancellationToken) {
+        let joining = join(Arc::clone(consumer), self.settings.clone(), self.needs_ends);
+        match stop.run_until_cancelled(joining).await {
+            Some(Ok(())) => self.needs_ends = false,
+            Some(Err(error)) => return self.brokers.fails(&error.to_string()),
+            None => return,
+        }
+
+        let KafkaSettings { group, topics, .. } = &self.settings;
+        tokio::select! {
+            () = forward(consumer, group, &mut self.deliveries, &self.group, stop) => {}
+            () = check(consumer, topics, &self.brokers) => {}
+        }
+    }
+}
+
+/// Notes where the partitions end now, if that is needed, and subscribes.
+async fn join(
+    consumer: Arc<GroupConsumer>,
+    settings: KafkaSettings,
+    needs_ends: bool,
+) -> Result<(), BrokerError> {
+    call_blocking(move || {
+        if needs_ends {
+            for topic in &settings.topics {
+                note_ends(&consumer, &settings, topic)?;
+            }
+        }
+        let topics: Vec<_> = settings.topics.iter().map(String::as_str).collect();
+        consumer.subscribe(&topics)
+    })
+    .await
+}
+
+/// Commits and leaves the group, both of which wait for answers.
+async fn leave(consumer: Arc<GroupConsumer>) -> Result<(), BrokerError> {
+    if let Some((_, reason)) = consumer.client().fatal_error() {
+        // librdkafka may never finish closing this client, so only a new process gets rid of it.
+        std::mem::forget(consumer);
+        return Err(BrokerError::FatalConsumerError(reason));
+    }
+
+    let leaving = threads::run_blocking(move || {
+        if let Err(error) = commit(&consumer) {
+            tracing::warn!(%error, "the last positions are not committed");
+        }
+        drop(consumer);
+    });
+    Ok(leaving.await?)
+}
+
+/// Counts deleted records, and commits all positions that have moved. librdkafka does not report
+/// the result of its periodic commits, but leaves their positions to this one if they fail.
+fn commit(consumer: &GroupConsumer) -> Result<(), KafkaError> {
+    let partitions = &consumer.context().partitions;
+    partitions.count_gaps(consumer);
+
+    let assigned = consumer.assignment()?;
+    if assigned.count() == 0 {
+        return Ok(());
+    }
+
+    let result = partitions
+        .commit_starts(consumer, &assigned)
+        .and_then(|()| consumer.commit_consumer_state(CommitMode::Sync));
+    match result {
+        Err(KafkaError::ConsumerCommit(
+            RDKafkaErrorCode::NoOffset | RDKafkaErrorCode::RebalanceInProgress,
+        )) => Ok(()),
+        result => result,
+    }
+}
+
+/// Reason why this client can't go on.
+fn failure(consumer: &GroupConsumer) -> Option<String> {
+    let fatal = consumer.client().fatal_error().map(|(_, reason)| reason);
+    fatal.or_else(|| consumer.context().failure.get().map(ToString::to_string))
 }
 
 fn note_ends(
@@ -175,19 +252,15 @@ fn note_ends(
                     consumer.fetch_watermarks(place.topic(), place.partition(), ANSWER_TIMEOUT)?
                 }
             };
-            consumer
-                .context()
-                .starts
-                .lock()
-                .entry(Partition::new(place.topic(), place.partition()))
-                .or_insert(end);
+            let partition = Partition::new(place.topic(), place.partition());
+            consumer.context().partitions.note_end(partition, end);
         }
     }
     Ok(())
 }
 
-/// Reports from time to time whether the brokers know all topics, and counts deleted records. For a
-/// pattern they only have to answer: the consumer itself reports one that matches nothing.
+/// Reports from time to time whether the brokers know all topics and take commits. For a pattern
+/// they only have to answer: the consumer itself reports one that matches nothing.
 async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHealth) {
     loop {
         let mut problems = Vec::new();
@@ -208,21 +281,25 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
             };
             if let Some(problem) = problem {
                 problems.push(format!("topic {topic}: {problem}"));
+                health.fails(&problems.join(", "));
             }
         }
 
         if problems.is_empty() {
-            health.works();
-        } else {
-            health.fails(&problems.join(", "));
+            let consumer = Arc::clone(consumer);
+            let committed = call_blocking(move || commit(&consumer));
+            match health.expect_answer(committed).await {
+                Ok(()) => health.works(),
+                Err(error) => health.fails(&error.to_string()),
+            }
         }
 
-        let asking = Arc::clone(consumer);
-        let _ = threads::run_blocking(move || asking.context().count_gaps(&*asking)).await;
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
+/// Passes on records until `stop`, or until the client can't go on. Errors and records share one
+/// queue, so a pause after an error would delay all records behind it.
 async fn forward(
     consumer: &Arc<GroupConsumer>,
     group: &str,
@@ -233,17 +310,21 @@ async fn forward(
     let Assignments {
         is_member,
         is_paused,
+        partitions,
+        failure: failed_assignment,
         ..
     } = &**consumer.context();
-    let mut partitions = HashMap::<Partition, Offsets>::new();
-    let mut backoff = Backoff::default();
     let mut full_until = Deadline::after(FULL_MAX);
     // Time until which the last error counts, and whether it has ended all reading.
     let mut error_until = None::<Deadline>;
     let mut is_stuck = false;
+    let mut was_member = false;
     let mut looks = tokio::time::interval(LOOK_EVERY);
 
     while !(stop.is_cancelled() && deliveries.count() == 0) {
+        // A queue that is never empty would starve the checks beside this loop.
+        tokio::task::coop::consume_budget().await;
+
         let has_room = deliveries.has_room();
         if has_room {
             full_until = Deadline::after(FULL_MAX);
@@ -257,20 +338,19 @@ async fn forward(
         let polls = reads && !is_stuck;
         tokio::select! {
             Place { partition, offset } = deliveries.settled() => {
-                let position = partitions.entry(partition.clone()).or_default().settle(offset);
-                // Fails if the partition belongs to another bridge by now. The call adds 1.
-                let _ = consumer.store_offset(&partition.topic, partition.number, position - 1);
+                // Fails if the partition belongs to another bridge by now.
+                let _ = partitions.settle(&**consumer, &partition, offset);
             }
             // Paused partitions have no records, but reading them shows that this consumer lives.
             record = consumer.recv(), if polls && !stop.is_cancelled() => match record {
+                // The next client reads this record again, if it is due.
+                Ok(_) if failed_assignment.get().is_some() => {}
                 Ok(record) => {
                     let partition = Partition::new(record.topic(), record.partition());
                     let offset = record.offset();
-                    consumer.context().note_read(&partition, offset);
-                    partitions.entry(partition.clone()).or_default().begin(offset);
-                    deliveries.add(to_message(&record, group), Place { partition, offset });
-
-                    backoff = Backoff::default();
+                    if partitions.note_read(&partition, offset, record.timestamp().to_millis()) {
+                        deliveries.add(to_message(&record, group), Place { partition, offset });
+                    }
                     error_until = None;
                 }
                 Err(error) => {
@@ -283,7 +363,6 @@ async fn forward(
                     };
                     health.fails(&format!("{error}{cause}"));
                     error_until = Some(Deadline::after(ERROR_FOR));
-                    backoff.pause().await;
                 }
             },
             () = full_until.passed(), if !reads => {
@@ -292,9 +371,18 @@ async fn forward(
                 full_until = Deadline::after(FULL_MAX);
             }
             _ = looks.tick() => {
-                let has_error = is_stuck || error_until.is_some_and(|until| !until.has_passed());
-                if is_member.load(Ordering::Relaxed) && !has_error {
+                if let Some(reason) = failure(consumer) {
+                    return health.fails(&reason);
+                }
+                if is_stuck || error_until.is_some_and(|until| !until.has_passed()) {
+                    continue;
+                }
+
+                if is_member.load(Ordering::Relaxed) {
+                    was_member = true;
                     health.works();
+                } else if was_member {
+                    health.fails("the bridge has lost its partitions, and joins again");
                 }
             }
             () = stop.cancelled(), if !stop.is_cancelled() => {}
@@ -308,24 +396,13 @@ fn to_message(record: &BorrowedMessage<'_>, group: &str) -> Message {
     let offset = record.offset();
     // A topic that was deleted and created again has the same offsets, with other times.
     let time = record.timestamp().to_millis().unwrap_or_default();
-    let headers = record
-        .headers()
-        .into_iter()
-        .flat_map(|headers| headers.iter());
 
     Message {
         channel: topic.into(),
         place: format!("{partition}/{offset}"),
         identity: format!("kafka\n{group}\n{topic}\n{partition}\n{offset}\n{time}"),
         key: record.key().map(<[u8]>::to_vec),
-        headers: headers
-            .map(|header| {
-                (
-                    header.key.to_owned(),
-                    header.value.unwrap_or_default().to_vec(),
-                )
-            })
-            .collect(),
+        headers: headers::read(record),
         // A record without a payload deletes its key in a compacted topic.
         content: Content::Payload(record.payload().unwrap_or(b"null").to_vec()),
     }

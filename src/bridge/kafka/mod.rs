@@ -3,8 +3,12 @@
 mod assignments;
 mod change_topic;
 mod consumer;
+mod error_log;
+mod headers;
 mod offsets;
+mod partitions;
 mod patterns;
+mod producer;
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use futures_util::FutureExt;
 use rdkafka::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::producer::FutureRecord;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::threads;
 use tokio::task::JoinSet;
@@ -23,11 +27,17 @@ use tokio_util::sync::CancellationToken;
 use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits};
 use crate::error::{BrokerError, DeadLetterError};
 use crate::message::Content;
+use crate::tasks::supervise;
 use crate::{Bridge, DRAIN_TIMEOUT, changes};
 use change_topic::ChangeTopic;
+use consumer::TopicReader;
+use producer::{Producer, ProducerClient};
 
 /// Longest wait for an answer of the brokers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval of the checks whether the brokers answer.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Sources and targets in Kafka.
 #[derive(Clone)]
@@ -91,27 +101,17 @@ impl KafkaSettings {
         config
     }
 
-    /// Producer that stores records once and in order.
-    fn producer(&self) -> Result<FutureProducer, KafkaError> {
-        // Keys get the same partitions as with clients in Java.
-        let mut config = self.client(&[
-            ("partitioner", "murmur2_random"),
-            ("message.timeout.ms", "30000"),
-        ]);
-        config.set("enable.idempotence", "true").create()
-    }
-
     fn dead_letter_fn(&self) -> Result<Option<DeadLetterFn>, KafkaError> {
         let Some(topic) = &self.dead_letters else {
             return Ok(None);
         };
 
         let topic = Arc::<str>::from(topic.as_str());
-        let producer = self.producer()?;
+        let producer = Arc::new(Producer::new(self)?);
         Ok(Some(Arc::new(move |letter| {
             let topic = Arc::clone(&topic);
-            let producer = producer.clone();
-            async move { store(&producer, &topic, &letter).await }.boxed()
+            let producer = Arc::clone(&producer);
+            async move { store(&producer.client()?, &topic, &letter).await }.boxed()
         })))
     }
 }
@@ -119,7 +119,7 @@ impl KafkaSettings {
 /// Stores a dead letter: the record as it was, with its origin and the reason in headers. Of a
 /// record that is too large for the topic, only these headers and its size are stored.
 async fn store(
-    producer: &FutureProducer,
+    producer: &ProducerClient,
     topic: &str,
     letter: &DeadLetter,
 ) -> Result<(), DeadLetterError> {
@@ -179,15 +179,9 @@ pub(crate) async fn run(
             .dead_letter_fn()
             .map_err(BrokerError::KafkaSettings)?;
         let deliveries = Deliveries::new(bridge.sink(store_dead_letter), DeliveryLimits::shared(1));
-        let consumer = consumer::create(&settings).map_err(BrokerError::KafkaSettings)?;
-        tasks.spawn(consumer::run(
-            consumer,
-            settings.clone(),
-            deliveries,
-            bridge.health.part(format!("Kafka {}", settings.brokers)),
-            bridge.health.part(format!("group {}", settings.group)),
-            stop.clone(),
-        ));
+        let reader = TopicReader::new(&settings, deliveries, &bridge.health)
+            .map_err(BrokerError::KafkaSettings)?;
+        tasks.spawn(reader.run(stop.clone()));
     }
 
     if let Some(topic) = &settings.changes_to {
@@ -195,18 +189,24 @@ pub(crate) async fn run(
         let health = bridge.health.part(format!("changes to {topic}"));
         let bridge = bridge.clone();
         let stop = stop.clone();
-        tasks.spawn(
-            async move { changes::copy(log, &bridge.api, &bridge.changes, health, stop).await },
-        );
+        tasks.spawn(async move {
+            changes::copy(log, &bridge.api, &bridge.changes, health, stop).await;
+            Ok(())
+        });
     }
 
-    stop.cancelled().await;
+    let result = supervise(&mut tasks, stop.cancelled()).await;
+    stop.cancel();
+
     let ended = async { while tasks.join_next().await.is_some() {} };
     if Deadline::after(DRAIN_TIMEOUT).limit(ended).await.is_err() {
         tracing::warn!("some messages are not pushed yet; Kafka gives them to the next bridge");
     }
-    tasks.shutdown().await;
-    Ok(())
+    // A consumer that is dropped waits for its brokers.
+    let _ = Deadline::after(ANSWER_TIMEOUT)
+        .limit(tasks.shutdown())
+        .await;
+    result
 }
 
 /// Runs a blocking call of librdkafka outside the async threads.

@@ -98,4 +98,9 @@ impl ChangeLog for ChangeStream {
         self.found = position;
         Ok(())
     }
+
+    /// The script stores each position at once, and the lease shows whether Redis answers.
+    async fn flush(&mut self, _: &Position) -> Result<(), BrokerError> {
+        Ok(())
+    }
 }

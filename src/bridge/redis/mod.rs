@@ -33,8 +33,10 @@ pub use server::RedisServer;
 
 use crate::changes;
 use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits};
-use crate::error::explained;
+use crate::error::{BrokerError, explained};
+use crate::health::PartHealth;
 use crate::message::Content;
+use crate::tasks::{Tasks, supervise};
 use crate::{Bridge, DRAIN_TIMEOUT};
 use change_stream::ChangeStream;
 use channel::ChannelReader;
@@ -187,16 +189,20 @@ struct ReaderHandle {
 }
 
 impl SourceReaders {
-    /// Removes sources that have ended.
-    fn reap(&mut self) {
+    /// Removes sources that have ended. Returns whether one of them has panicked.
+    fn reap(&mut self) -> bool {
+        let mut has_panicked = false;
         while let Some(ended) = self.tasks.try_join_next() {
             if let Err(error) = ended
                 && error.is_panic()
             {
                 tracing::error!(%error, "a source panicked, and begins again");
+                has_panicked = true;
             }
         }
+
         self.sources.retain(|_, reader| !reader.task.is_finished());
+        has_panicked
     }
 
     /// Aborts the readers of sources that another bridge reads now.
@@ -238,28 +244,41 @@ impl SourceReaders {
 }
 
 /// Runs the bridge until `stop`, and finishes what is under way.
-pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: CancellationToken) {
-    let sources = settings.sources();
+pub(crate) async fn run(
+    settings: RedisSettings,
+    bridge: Bridge,
+    stop: CancellationToken,
+) -> Result<(), BrokerError> {
+    let health = bridge.health.part(format!("Redis {}", settings.server));
+    let sources = Arc::new(settings.sources());
+    let observing = observe(&settings.server, &sources, &bridge);
+    let Some(mut observers) = stop.run_until_cancelled(observing).await else {
+        return Ok(());
+    };
+
+    let reading = read_share(&settings, &sources, &bridge, &health, &stop);
+    supervise(&mut observers, reading).await
+}
+
+/// Reads the sources for which this bridge has the lease until `stop`, and then hands them over.
+async fn read_share(
+    settings: &RedisSettings,
+    sources: &BTreeMap<String, Source>,
+    bridge: &Bridge,
+    health: &PartHealth,
+    stop: &CancellationToken,
+) {
     let names: Vec<String> = sources.keys().cloned().collect();
     let mut leases = Leases::new(settings.server.clone(), &settings.group, &names);
-    let health = bridge.health.part(format!("Redis {}", settings.server));
     let store_dead_letter = settings.dead_letter_fn();
     let mut running = SourceReaders {
         tasks: JoinSet::new(),
         sources: BTreeMap::new(),
     };
 
-    let sources = Arc::new(sources);
-    let Some(observers) = stop
-        .run_until_cancelled(observe(&settings.server, &sources, &bridge))
-        .await
-    else {
-        return;
-    };
-
     let mut had_legacy_bridge = false;
     loop {
-        running.reap();
+        let has_panicked = running.reap();
         gauge!("switchboard_bridge_sources")
             .set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
 
@@ -270,7 +289,7 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
                 leases.extend(&share);
 
                 if had_legacy_bridge || share.has_legacy_bridge {
-                    for subscription in subscriptions(&sources) {
+                    for subscription in subscriptions(sources) {
                         subscription.backlog.lock().forget();
                     }
                 }
@@ -281,9 +300,9 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
                     if is_own && !running.sources.contains_key(name) {
                         let own = CancellationToken::new();
                         let task = running.tasks.spawn(run_source(
-                            &settings,
+                            settings,
                             source,
-                            &bridge,
+                            bridge,
                             store_dead_letter.clone(),
                             &leases,
                             own.clone(),
@@ -297,7 +316,12 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
                     }
                 }
                 running.shed(&share);
-                health.works();
+
+                if has_panicked {
+                    health.fails("a source has panicked");
+                } else {
+                    health.works();
+                }
             }
             Err(error) => health.fails(&explained(&error)),
         }
@@ -311,12 +335,10 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     running.finish().await;
     // Without this answer others wait for the end of the lease.
     let has_successor = leases.leave(&uses(&names, &running)).await.unwrap_or(false);
-    drop(observers);
-
     if has_successor {
         return;
     }
-    for subscription in subscriptions(&sources) {
+    for subscription in subscriptions(sources) {
         let count = subscription.backlog.lock().len();
         if count > 0 {
             tracing::warn!(
@@ -344,11 +366,11 @@ async fn observe(
     server: &RedisServer,
     sources: &Arc<BTreeMap<String, Source>>,
     bridge: &Bridge,
-) -> JoinSet<()> {
+) -> Tasks {
     let mut tasks = JoinSet::new();
     for subscription in subscriptions(sources) {
         let health = bridge.health.part(format!("channel {}", subscription.name));
-        tasks.spawn(Arc::clone(subscription).run(health));
+        tasks.spawn(Arc::clone(subscription).run(health).map(Ok));
     }
 
     let groups = sources.values().filter_map(|source| {

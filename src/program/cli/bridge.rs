@@ -230,9 +230,10 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     tasks.spawn(report(bridge.health().clone(), metrics));
 
     tokio::select! {
-        done = bridge.run(broker, shutdown.stop.clone()) => {
-            done.map_err(|error| refused(error.to_string()))
-        }
+        done = bridge.run(broker, shutdown.stop.clone()) => done.map_err(|error| {
+            let exit = if error.is_about_settings() { Exit::Usage } else { Exit::Failed };
+            CommandError::new(exit, error.to_string())
+        }),
         () = shutdown.kill.cancelled() => Ok(()),
     }
 }

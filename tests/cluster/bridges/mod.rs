@@ -3,6 +3,7 @@
 mod failures;
 mod gathering;
 mod mishaps;
+mod restarts;
 mod servers;
 mod stalled;
 mod stored;

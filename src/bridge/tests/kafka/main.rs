@@ -5,6 +5,9 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
+mod faults;
+mod raw;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -872,51 +875,11 @@ async fn a_topic_of_changes_whose_position_is_lost_gets_a_gap() {
 #[cfg(not(feature = "kafka-zstd"))]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_with_zstandard_stop_a_bridge_that_cannot_read_them() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let Some(world) = World::start().await else {
         return;
     };
-    // This build has no producer for them, so the test sends `Produce` in version 3 itself.
-    let sized = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
-    let magic = [2];
-    let zstandard = [0, 4];
-    let one = 1_u32.to_be_bytes();
-    let batch = sized(
-        &[
-            &[0; 4][..],
-            &magic,
-            &[0; 4],
-            &zstandard,
-            &[0; 20],
-            &[0xff; 14],
-            &one,
-            &[0; 16],
-        ]
-        .concat(),
-    );
-    let head = [
-        0, 0, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0, 1, 0, 0, 0x10, 0,
-    ];
-    let topic = [
-        &one[..],
-        &[0, 6],
-        TOPIC.as_bytes(),
-        &one,
-        &[0; 4],
-        &sized(&[&[0; 8][..], &batch].concat()),
-    ]
-    .concat();
-    let mut broker = tokio::net::TcpStream::connect(world.kafka.bootstrap_servers())
-        .await
-        .unwrap();
-    broker
-        .write_all(&sized(&[&head[..], &topic].concat()))
-        .await
-        .unwrap();
-    tokio::time::timeout(PATIENCE, broker.read_u32())
-        .await
-        .unwrap()
-        .unwrap();
+    let zstandard = 4;
+    raw::produce(&world, zstandard, &[0; 16]).await;
     let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
         topics: vec![TOPIC.into()],
         ..world.settings()

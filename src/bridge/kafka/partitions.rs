@@ -1,0 +1,255 @@
+//! Progress of the bridge in all partitions. It outlasts assignments and clients.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use metrics::counter;
+use rdkafka::consumer::{CommitMode, Consumer, ConsumerContext};
+use rdkafka::error::KafkaError;
+use rdkafka::{Offset, TopicPartitionList};
+use switchboard_runtime::clock;
+use switchboard_runtime::lock::Lock;
+
+use super::ANSWER_TIMEOUT;
+use super::offsets::{Offsets, Position};
+use crate::delivery::Outcome;
+
+/// Partition of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Partition {
+    pub(super) topic: Arc<str>,
+    pub(super) number: i32,
+}
+
+impl Partition {
+    pub(super) fn new(topic: &str, number: i32) -> Self {
+        Self {
+            topic: topic.into(),
+            number,
+        }
+    }
+
+    fn add_to(&self, list: &mut TopicPartitionList, position: Position) -> Result<(), KafkaError> {
+        let mut place = list.add_partition(&self.topic, self.number);
+        place.set_metadata(position.metadata());
+        place.set_offset(Offset::Offset(position.offset))
+    }
+
+    /// Counts records that were deleted before the bridge read them, if `count` is positive.
+    fn count_trimmed(&self, count: i64) {
+        if let Ok(count @ 1..) = u64::try_from(count) {
+            Outcome::Trimmed.count(count);
+            tracing::warn!(
+                topic = &*self.topic,
+                partition = self.number,
+                count,
+                "records were deleted before they were pushed"
+            );
+        }
+    }
+
+    fn count_lost_offset(&self, offset: i64, continues_at: &str) {
+        counter!("switchboard_bridge_interruptions_total").increment(1);
+        tracing::warn!(
+            topic = &*self.topic,
+            partition = self.number,
+            offset,
+            continues_at,
+            "Kafka has lost the offset of the bridge, so records may be missing"
+        );
+    }
+}
+
+/// Progress in all partitions.
+#[derive(Debug, Default)]
+pub(super) struct Partitions {
+    /// Starts of the partitions that have no committed offset. Others begin with their oldest
+    /// record: they are newer than this bridge.
+    starts: Lock<HashMap<Partition, Position>>,
+    offsets: Lock<HashMap<Partition, Offsets>>,
+    /// Offsets without a record, whose cause is not known yet. Besides deletions, transactions and
+    /// compaction leave such gaps.
+    gaps: Lock<HashMap<Partition, Vec<Range<i64>>>>,
+}
+
+impl Partitions {
+    /// Lets a partition without a committed offset begin at its present end.
+    pub(super) fn note_end(&self, partition: Partition, end: i64) {
+        self.starts
+            .lock()
+            .entry(partition)
+            .or_insert(as_of_now(end));
+    }
+
+    /// Notes that a record was read, and returns whether it is new.
+    pub(super) fn note_read(
+        &self,
+        partition: &Partition,
+        offset: i64,
+        time_ms: Option<i64>,
+    ) -> bool {
+        let mut all = self.offsets.lock();
+        let offsets = all
+            .entry(partition.clone())
+            .or_insert_with(|| Offsets::new(Position { offset, time_ms: 0 }));
+
+        let expected = offsets.expected();
+        if offset > expected {
+            let mut gaps = self.gaps.lock();
+            gaps.entry(partition.clone())
+                .or_default()
+                .push(expected..offset);
+        } else if offset < expected && !offsets.is_skipping {
+            partition.count_lost_offset(expected, "the first record with a later time");
+        }
+
+        // A time in the future would make all later records look old.
+        offsets.begin(offset, time_ms.map(|time| time.min(now_ms())))
+    }
+
+    /// Notes the outcome of a record, for the next periodic commit.
+    pub(super) fn settle<C: ConsumerContext>(
+        &self,
+        consumer: &impl Consumer<C>,
+        partition: &Partition,
+        offset: i64,
+    ) -> Result<(), KafkaError> {
+        let moved = self
+            .offsets
+            .lock()
+            .get_mut(partition)
+            .and_then(|offsets| offsets.settle(offset));
+        let Some(position) = moved else {
+            return Ok(());
+        };
+
+        let mut list = TopicPartitionList::with_capacity(1);
+        partition.add_to(&mut list, position)?;
+        consumer.store_offsets(&list)
+    }
+
+    /// Counts the offsets in gaps that lie before the oldest record of their partition.
+    pub(super) fn count_gaps<C: ConsumerContext>(&self, consumer: &impl Consumer<C>) {
+        let all = std::mem::take(&mut *self.gaps.lock());
+        for (partition, gaps) in all {
+            match consumer.fetch_watermarks(&partition.topic, partition.number, ANSWER_TIMEOUT) {
+                Ok((oldest, _)) => {
+                    let deleted = gaps
+                        .iter()
+                        .map(|gap| (gap.end.min(oldest) - gap.start).max(0));
+                    partition.count_trimmed(deleted.sum());
+                }
+                // The next call tries these gaps again.
+                Err(_) => self.gaps.lock().entry(partition).or_default().extend(gaps),
+            }
+        }
+    }
+
+    /// Sets the start of the assigned partitions that can't begin at a committed offset.
+    pub(super) fn assign<C: ConsumerContext>(
+        &self,
+        consumer: &impl Consumer<C>,
+        assigned: &TopicPartitionList,
+    ) -> Result<(), KafkaError> {
+        let commits = consumer.committed_offsets(assigned.clone(), ANSWER_TIMEOUT)?;
+        for commit in commits.elements() {
+            let partition = Partition::new(commit.topic(), commit.partition());
+            let first_start = self.starts.lock().remove(&partition);
+            let start = match commit.offset() {
+                Offset::Offset(offset) => Some(continuation(
+                    consumer,
+                    &partition,
+                    offset,
+                    commit.metadata(),
+                )),
+                _ => first_start,
+            };
+            let Some(start) = start else {
+                // If the group has lost an offset, the known position still tells old records.
+                self.set_needs_commit(&partition);
+                continue;
+            };
+
+            let mut offsets = Offsets::new(start);
+            offsets.needs_commit = commit.offset() != Offset::Offset(start.offset);
+            if offsets.needs_commit
+                && let Some(mut own) = assigned.find_partition(&partition.topic, partition.number)
+            {
+                own.set_offset(Offset::Offset(start.offset))?;
+            }
+            self.offsets.lock().insert(partition, offsets);
+        }
+        Ok(())
+    }
+
+    /// Commits the positions of assigned partitions that the periodic commits leave out.
+    pub(super) fn commit_starts<C: ConsumerContext>(
+        &self,
+        consumer: &impl Consumer<C>,
+        assigned: &TopicPartitionList,
+    ) -> Result<(), KafkaError> {
+        let mut starts = TopicPartitionList::new();
+        for (partition, offsets) in self.offsets.lock().iter_mut() {
+            if offsets.needs_commit
+                && assigned
+                    .find_partition(&partition.topic, partition.number)
+                    .is_some()
+            {
+                partition.add_to(&mut starts, offsets.position())?;
+                offsets.needs_commit = false;
+            }
+        }
+        if starts.count() == 0 {
+            return Ok(());
+        }
+
+        let result = consumer.commit(&starts, CommitMode::Sync);
+        if result.is_err() {
+            for start in starts.elements() {
+                self.set_needs_commit(&Partition::new(start.topic(), start.partition()));
+            }
+        }
+        result
+    }
+
+    fn set_needs_commit(&self, partition: &Partition) {
+        if let Some(offsets) = self.offsets.lock().get_mut(partition) {
+            offsets.needs_commit = true;
+        }
+    }
+}
+
+/// Position at which a partition continues after a commit. Counts the losses of the brokers.
+fn continuation<C: ConsumerContext>(
+    consumer: &impl Consumer<C>,
+    partition: &Partition,
+    offset: i64,
+    metadata: &str,
+) -> Position {
+    // Without an answer, the first record shows the losses.
+    let (oldest, end) = consumer
+        .fetch_watermarks(&partition.topic, partition.number, ANSWER_TIMEOUT)
+        .unwrap_or((0, offset));
+    partition.count_trimmed(oldest - offset);
+
+    let offset = offset.max(oldest);
+    if let Some(position) = Position::parse(offset, metadata) {
+        return position;
+    }
+    if offset > end {
+        partition.count_lost_offset(offset, "the end");
+    }
+    as_of_now(offset.min(end))
+}
+
+fn as_of_now(offset: i64) -> Position {
+    Position {
+        offset,
+        time_ms: now_ms(),
+    }
+}
+
+fn now_ms() -> i64 {
+    clock::wall_ms().cast_signed()
+}

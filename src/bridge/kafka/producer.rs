@@ -1,0 +1,40 @@
+//! Producer that stores records once and in order.
+
+use rdkafka::ClientConfig;
+use rdkafka::error::KafkaError;
+use rdkafka::producer::{FutureProducer, Producer as _};
+use switchboard_runtime::lock::Lock;
+
+use super::KafkaSettings;
+use super::error_log::ErrorLog;
+
+pub(super) type ProducerClient = FutureProducer<ErrorLog>;
+
+/// Producer that outlasts fatal errors, after which a client refuses all records.
+pub(super) struct Producer {
+    config: ClientConfig,
+    client: Lock<ProducerClient>,
+}
+
+impl Producer {
+    pub(super) fn new(settings: &KafkaSettings) -> Result<Self, KafkaError> {
+        // Keys get the same partitions as with clients in Java.
+        let mut config = settings.client(&[
+            ("partitioner", "murmur2_random"),
+            ("message.timeout.ms", "30000"),
+        ]);
+        config.set("enable.idempotence", "true");
+
+        let client = Lock::new(config.create_with_context(ErrorLog::default())?);
+        Ok(Self { config, client })
+    }
+
+    /// Client without a fatal error. Only the records of one client stay in order.
+    pub(super) fn client(&self) -> Result<ProducerClient, KafkaError> {
+        let mut current = self.client.lock();
+        if current.client().fatal_error().is_some() {
+            *current = self.config.create_with_context(ErrorLog::default())?;
+        }
+        Ok(current.clone())
+    }
+}
