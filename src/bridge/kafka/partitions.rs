@@ -165,20 +165,23 @@ impl Partitions {
                 )),
                 _ => first_start,
             };
-            let Some(start) = start else {
-                // If the group has lost an offset, the known position still tells old records.
-                self.set_needs_commit(&partition);
-                continue;
-            };
 
-            let mut offsets = Offsets::new(start);
-            offsets.needs_commit = commit.offset() != Offset::Offset(start.offset);
-            if offsets.needs_commit
+            let mut all = self.offsets.lock();
+            let first_read = match start {
+                Some(start) => {
+                    all.insert(partition.clone(), Offsets::new(start));
+                    Offset::Offset(start.offset)
+                }
+                // The group has lost its offset, or the topic is a new one with the same name.
+                None => Offset::Beginning,
+            };
+            if first_read != commit.offset()
+                && let Some(offsets) = all.get_mut(&partition)
                 && let Some(mut own) = assigned.find_partition(&partition.topic, partition.number)
             {
-                own.set_offset(Offset::Offset(start.offset))?;
+                offsets.needs_commit = true;
+                own.set_offset(first_read)?;
             }
-            self.offsets.lock().insert(partition, offsets);
         }
         Ok(())
     }
