@@ -28,7 +28,12 @@ const EMPTY_NAMES: [&str; 8] = [
 ];
 
 /// What may break a rule: file, a word of the rule, reason.
-const EXCEPTIONS: [(&str, &str, &str); 11] = [
+const EXCEPTIONS: [(&str, &str, &str); 12] = [
+    (
+        "src/bridge/kafka/consumer.rs",
+        "mem::forget",
+        "closing a consumer can hang after a fatal error, and the process ends anyway",
+    ),
     (
         "src/program/roles/dev/ports.rs",
         "TcpSocket",
