@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use metrics::gauge;
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientContext, Statistics, TopicPartitionList};
@@ -27,6 +28,10 @@ pub(super) struct Assignments {
 }
 
 impl ClientContext for Assignments {
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
+        self.errors.log(level, facility, line);
+    }
+
     fn error(&self, error: KafkaError, reason: &str) {
         self.errors.error(error, reason);
     }
