@@ -152,7 +152,7 @@ async fn all_attached(cluster: &Cluster, servers: &[Server]) -> Vec<u64> {
     .await
 }
 
-/// Describes each fault that has cost sessions.
+/// Describes each fault that has cost sessions or streams.
 async fn losses_behind(configuration: &Configuration) -> Vec<String> {
     let mut cluster = Cluster::found(1).with_defaults();
     cluster.start_all(&[], 2).await;
@@ -187,6 +187,12 @@ async fn losses_behind(configuration: &Configuration) -> Vec<String> {
             gateway.thaw();
         }
         cluster.wait_ready().await;
+    }
+
+    // Only a balancer that never avoids a draining gateway may keep a stream there.
+    let has_cut = |gateway| cluster.gateway(gateway).log().contains("CarrierStopped");
+    if proxy.name != programs::RANDOM.name && GATEWAYS.into_iter().any(has_cut) {
+        losses.push(format!("{}: a restart has cut streams off", proxy.name));
     }
     losses
 }
