@@ -71,6 +71,7 @@ class StreamPushes:
     def __init__(self, reporter: ErrorReporter, encoder: Encoder | None, losses: LostPushes) -> None:
         self._encoder = encoder
         self._reporter = reporter
+        self._overflow = ErrorReporter()
         self._losses = losses
         self._stream: Stream | None = None
         self._sender: Stream | None = None
@@ -143,6 +144,9 @@ class StreamPushes:
             entry.attempts += 1
             stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
 
+        if not self._queue.waiting:
+            self._overflow.recover("the queue of pushes is empty again")
+
     async def flush(self, within: float) -> None:
         """Waits for the responses to all earlier pushes."""
         if responses := [entry.response for entry in self._queue.all()]:
@@ -160,8 +164,9 @@ class StreamPushes:
         queue = self._queue
         if not queue.has_room(entry.size, waiting_max=WAITING_MAX, waiting_bytes_max=WAITING_BYTES_MAX):
             text = f"the queue of pushes is full, with {len(queue.waiting)} pushes of {queue.waiting_size} bytes"
+            self._overflow.report("full", f"{text}; further ones are unavailable")
             entry.response.set_result(SwitchboardError("unavailable", text))
-            self._report_loss(entry, entry.response.result())
+            self._report_loss(entry, SwitchboardError("unavailable", "the queue of pushes had no room"))
             return
 
         queue.append(entry)
