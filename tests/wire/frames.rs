@@ -106,8 +106,10 @@ fn deliveries_and_queries_read_back() {
     round_trips(|values| LinkAnswer::Tagged(values.value()));
     for version in [9, 13, 14] {
         round_trips(|values| match values.value() {
-            // A gateway that reads only the positional form gets no call, and carries no stream.
-            GatewayAsk::Call(_) | GatewayAsk::Carried(..) if version < 14 => {
+            // A gateway that reads only the positional form has no calls, streams or open batches.
+            GatewayAsk::Call(_) | GatewayAsk::Carried(..) | GatewayAsk::ContinueBatch(_)
+                if version < 14 =>
+            {
                 QueryRequest::new(version, 1, GatewayAsk::CancelCall(1))
             }
             ask => QueryRequest::new(version, values.value::<u64>().max(1), ask),
