@@ -123,7 +123,12 @@ impl SegmentFiles {
                 .ok_or(io::ErrorKind::StorageFull)?;
             self.write(&file_name(cluster_id, &segment), &bytes)?;
 
-            listing.remove_within(segment.after, until)?;
+            // A segment that reaches the floor also replaces a file that begins below the floor.
+            let replaced_after = match self.hub.final_floor() {
+                Some(floor) if segment.after <= floor => 0,
+                _ => segment.after,
+            };
+            listing.remove_within(replaced_after, until)?;
             until = segment.after;
         }
     }

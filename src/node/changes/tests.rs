@@ -191,6 +191,21 @@ fn after_300_snapshots_and_many_restarts_a_few_files_have_the_whole_retention() 
 }
 
 #[test]
+fn a_small_retention_takes_one_file_while_its_floor_moves() {
+    const RETAINED: usize = 20;
+    let dir = tempfile::tempdir().unwrap();
+    let hub = hub(RETAINED);
+    let files = SegmentFiles::new(dir.path(), Arc::clone(&hub));
+
+    for revision in 1..=60 {
+        publish_closes(&hub, revision, 1);
+        files.save(CLUSTER, revision, u64::MAX);
+        assert_eq!(files_in(dir.path()).len(), 1);
+    }
+    assert_eq!(from_files(dir.path(), RETAINED, 60).floor(), hub.floor());
+}
+
+#[test]
 fn many_changes_take_several_files_and_a_damaged_one_is_written_again() {
     let dir = tempfile::tempdir().unwrap();
     let hub = hub(usize::MAX);
