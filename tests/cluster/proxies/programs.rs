@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -290,7 +291,7 @@ fn apache(folder: &Path) -> Command {
         .step_by(2);
     let file = |name| format!("/usr/lib/apache2/modules/mod_{name}.so");
     // A module without a file is a part of the program.
-    let modules = ["mpm_event", "authz_core"]
+    let modules = ["authz_core"]
         .into_iter()
         .chain(named)
         .filter(|name| Path::new(&file(*name)).exists());
@@ -302,9 +303,13 @@ fn apache(folder: &Path) -> Command {
         "ServerName localhost\nServerRoot {root}\nDefaultRuntimeDir {root}\nPidFile {root}/pid\n"
     );
     rewrite(folder, |text| {
-        format!("{loads}{own}ErrorLog {root}/errors\nThreadsPerChild 64\n{text}")
+        format!("{loads}{own}ErrorLog {root}/errors\nUser #65534\nGroup #65534\n{text}")
     });
     let mut command = Command::new("apache2");
-    command.args(["-X", "-f"]).arg(folder.join("conf"));
+    command
+        .args(["-DFOREGROUND", "-f"])
+        .arg(folder.join("conf"));
+    // Apache ends its children with a signal to its whole group.
+    command.process_group(0);
     command
 }
