@@ -440,6 +440,8 @@ impl FeedReader {
 
         match line.kind {
             event_json::ONLINE => self.absences.end(user, place.revision),
+            // Reading begins with a whole revision, whose first absences may have been reported.
+            event_json::OFFLINE if self.is_settled(place) => true,
             event_json::OFFLINE => {
                 let hidden_until = self.hidden_until(place);
                 self.absences
@@ -448,6 +450,12 @@ impl FeedReader {
             }
             _ => false,
         }
+    }
+
+    /// Whether the reader's mark says that the absence at this place is reported or over.
+    fn is_settled(&self, place: FeedPlace) -> bool {
+        let settled = self.request.settled.map(FeedPlace::after);
+        settled.is_some_and(|settled| place < settled.min(self.begins()))
     }
 
     /// Last revision in which a return hides the absence at this place.

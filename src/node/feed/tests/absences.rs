@@ -74,13 +74,18 @@ impl TestReader {
 
     /// Reads all lines that are there, and keeps the mark of the last one.
     fn read(&mut self) {
+        self.read_at_most(usize::MAX);
+    }
+
+    fn read_at_most(&mut self, mut left: usize) {
         let mut idle = 0;
-        while let Some(feed) = self.feed.as_mut().filter(|_| idle < IDLE_LOOKS) {
+        while let Some(feed) = self.feed.as_mut().filter(|_| idle < IDLE_LOOKS && left > 0) {
             let Some(item) = feed.next().now_or_never() else {
                 idle += 1;
                 continue;
             };
             idle = 0;
+            left -= 1;
             let item = item.expect("the node goes on");
             let mut line: Value = serde_json::from_slice(&item.json).unwrap();
             let resume = item.resume.unwrap();
@@ -196,6 +201,39 @@ async fn a_reader_that_only_knows_a_revision_is_told_of_everybody_who_left_short
         format!("{left} user.offline ann"),
     ];
     assert_eq!(reading.told(), told, "bob may be believed to be away");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_is_cut_off_among_the_departures_of_one_revision_hears_each_once() {
+    for lines_between_cuts in 1..8 {
+        let mut node = LoneNode::new(1000);
+        let epoch = apply_now(&mut node, open("gw-1"));
+        let arrivals = vec![register(1, "ann"), register(2, "bob"), register(3, "cat")];
+        let came = Some((apply_now(&mut node, batch(epoch, arrivals)), None));
+        let after_arrivals = FeedRequest {
+            from: came,
+            settled: came,
+            ..request(&["user.online", "user.offline"])
+        };
+        let mut reader = TestReader::open(&node, after_arrivals);
+
+        let left = apply_now(&mut node, batch(epoch, vec![leave(1), leave(2), leave(3)]));
+        advance(GRACE * 2).await;
+        let back = apply_now(&mut node, batch(epoch, vec![register(4, "ann")]));
+        for _ in 0..10 {
+            reader.resume(&node);
+            reader.read_at_most(lines_between_cuts);
+            reader.feed = None;
+        }
+
+        let expected = [
+            format!("{left} user.offline ann"),
+            format!("{left} user.offline bob"),
+            format!("{left} user.offline cat"),
+            format!("{back} user.online ann"),
+        ];
+        assert_eq!(reader.told(), expected, "{lines_between_cuts}");
+    }
 }
 
 /// Compares two readers of the same changes, one of which is cut off again and again. Returns the
