@@ -1,4 +1,6 @@
-//! Packets of a rare push, and sleeps of threads for a lone registration, with real processes.
+//! Costs of a quiet cluster of real processes: memory, packets of a rare push, and sleeps of
+//! threads for a lone registration.
+//!
 //! These counts depend a little on timing, so their limits leave more room than the others.
 
 use std::io::Write;
@@ -8,7 +10,7 @@ use std::time::Duration;
 use switchboard::directory::{Batch, GatewayAddresses, OpenSession};
 use switchboard::wire::peer::{Answer, RequestBody};
 use switchboard_bench_kit::{Cluster, RareWork};
-use switchboard_test_kit::{installed, own_thread_sleeps};
+use switchboard_test_kit::{installed, own_thread_sleeps, private_bytes};
 use switchboard_test_support::patience;
 
 use super::{check_each, connect, exchange, registration};
@@ -50,6 +52,13 @@ async fn a_rare_push_takes_few_packets() {
         "a request, a message and their answers are more than {packets} packets"
     );
     check_each("packets of a rare push", packets, 25.0);
+}
+
+#[tokio::test]
+async fn an_empty_node_has_no_large_tables() {
+    let cluster = cluster().await;
+    let megabytes = private_bytes(cluster.nodes[0].pid()) as f64 / 1e6;
+    check_each("private MB of an empty node", megabytes, 24.0);
 }
 
 /// Sleeps of a thread for one durable append, which depend on the disk.

@@ -113,7 +113,7 @@ impl Loader {
             file: snapshot.bytes(),
             loader: self,
         };
-        let restore = AssertUnwindSafe(|| snapshot.restore_from(bytes, &*self.machine));
+        let restore = AssertUnwindSafe(|| snapshot.load(bytes, &*self.machine));
 
         if let Err(error) = catch_unwind(restore).unwrap_or_else(|_| Err(panicked())) {
             // Damage needs another remedy than a state that this release can't read.

@@ -98,7 +98,7 @@ pub fn revise_seed<S: FrozenState>(
     let stored = seed
         .file
         .restore(machine)
-        .and_then(|_| store(dir, &seed.file.head, &revised()));
+        .and_then(|()| store(dir, &seed.file.head, &revised()));
     stored.map_err(|source| StartError::Io {
         path: seed.path,
         source,

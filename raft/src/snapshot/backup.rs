@@ -116,8 +116,7 @@ impl Backup {
         let state = match machine {
             Some(machine) => machine
                 .restore(about.index, &mut reader)
-                .and_then(|()| reader.finish())
-                .map(drop),
+                .and_then(|()| reader.finish()),
             None => reader.verify(),
         };
         Ok((about, state))

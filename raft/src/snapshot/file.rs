@@ -9,15 +9,15 @@
 //! A file on disk, a transfer to another member and a backup have the same bytes. A block can't be
 //! exchanged for another one, because its checksum also covers its position. The checksum of the
 //! end covers both `total` and `sha`. The SHA-256 is that of the state, so members with equal
-//! states have equal ones.
+//! states have equal ones. The checksums alone reveal damage, so a load does not compute it.
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
 
 use std::io::{self, Read, Write};
 
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::entry::SnapshotMeta;
 use crate::layout;
@@ -81,7 +81,7 @@ pub(crate) struct BlockWriter<W> {
     to: W,
     block: Vec<u8>,
     position: u64,
-    sha: Sha256,
+    sha: Context,
 }
 
 impl<W: Write> BlockWriter<W> {
@@ -105,7 +105,7 @@ impl<W: Write> BlockWriter<W> {
             to,
             block: Vec::with_capacity(BLOCK_BYTES),
             position: 0,
-            sha: Sha256::new(),
+            sha: Context::new(&SHA256),
         })
     }
 
@@ -129,7 +129,7 @@ impl<W: Write> BlockWriter<W> {
         }
 
         let mut end = self.position.to_le_bytes().to_vec();
-        end.extend_from_slice(&self.sha.finalize());
+        end.extend_from_slice(self.sha.finish().as_ref());
         self.to.write_all(&0u32.to_le_bytes())?;
         self.to.write_all(&checksum(u64::MAX, &end).to_le_bytes())?;
         self.to.write_all(&end)?;
@@ -160,9 +160,9 @@ pub(crate) struct BlockReader<R> {
     block: Vec<u8>,
     read: usize,
     position: u64,
-    sha: Sha256,
-    /// SHA-256 of all blocks, once the end was read.
-    ended: Option<[u8; 32]>,
+    /// SHA-256 of the blocks so far, unless only the checksums are compared.
+    sha: Option<Context>,
+    has_ended: bool,
 }
 
 impl<R: Read> BlockReader<R> {
@@ -202,34 +202,38 @@ impl<R: Read> BlockReader<R> {
             block: Vec::new(),
             read: 0,
             position: 0,
-            sha: Sha256::new(),
-            ended: None,
+            sha: Some(Context::new(&SHA256)),
+            has_ended: false,
         };
         Ok((reader, head))
     }
 
+    /// Compares only the checksums. The SHA-256 would take as long as the rest of a load.
+    pub(crate) fn without_hash(self) -> Self {
+        Self { sha: None, ..self }
+    }
+
     /// Reads on to the end. Checks that the application has read everything and that nothing is
-    /// missing. Returns the SHA-256 of the state.
-    pub(crate) fn finish(mut self) -> io::Result<[u8; 32]> {
+    /// missing.
+    pub(crate) fn finish(mut self) -> io::Result<()> {
         let unread = || damaged("the application left a part of it unread");
         if self.read < self.block.len() {
             return Err(unread());
         }
 
-        loop {
-            match self.ended {
-                Some(sha) => return Ok(sha),
-                None => self.next_block()?,
-            }
-            if !self.block.is_empty() {
-                return Err(unread());
-            }
+        if !self.has_ended {
+            self.next_block()?;
+        }
+        if self.has_ended {
+            Ok(())
+        } else {
+            Err(unread())
         }
     }
 
     /// Checks every block without using it.
     pub(crate) fn verify(mut self) -> io::Result<()> {
-        while self.ended.is_none() {
+        while !self.has_ended {
             self.next_block()?;
         }
         Ok(())
@@ -246,9 +250,9 @@ impl<R: Read> BlockReader<R> {
             let mut end = vec![0; if self.format == FORMAT { 8 + 32 } else { 8 }];
             self.from.read_exact(&mut end).map_err(cut)?;
 
-            let sha = self.sha.finalize_reset();
+            let sha = self.sha.clone().map(Context::finish);
             let (total, stored) = end.split_at(8);
-            let same = stored.is_empty() || stored == &sha[..];
+            let same = stored.is_empty() || sha.is_none_or(|sha| sha.as_ref() == stored);
             if checksum(u64::MAX, &end) != sum || total != self.position.to_le_bytes() || !same {
                 return Err(damaged(format!(
                     "the end, after {position} bytes of state, does not fit the blocks"
@@ -256,7 +260,7 @@ impl<R: Read> BlockReader<R> {
             }
 
             self.block.clear();
-            self.ended = Some(sha.into());
+            self.has_ended = true;
             return Ok(());
         }
 
@@ -269,7 +273,9 @@ impl<R: Read> BlockReader<R> {
             return Err(damaged(format!("the block at {position} is damaged")));
         }
 
-        self.sha.update(&self.block);
+        if let Some(sha) = &mut self.sha {
+            sha.update(&self.block);
+        }
         self.position += length as u64;
         Ok(())
     }
@@ -294,7 +300,7 @@ fn read_prefix(from: &mut impl Read) -> io::Result<(usize, u32)> {
 
 impl<R: Read> Read for BlockReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.read == self.block.len() && self.ended.is_none() {
+        if self.read == self.block.len() && !self.has_ended {
             self.next_block()?;
         }
 

@@ -85,18 +85,22 @@ impl SnapshotFile {
         self.head.meta.last_log_id.map_or(0, |id| id.index)
     }
 
-    /// Restores the state into the machine. Returns the state's SHA-256. Blocks.
-    pub(crate) fn restore(&self, machine: &dyn StateMachine) -> io::Result<[u8; 32]> {
-        self.restore_from(self.bytes(), machine)
+    /// Restores the state into the machine, and compares its SHA-256. Blocks.
+    pub(crate) fn restore(&self, machine: &dyn StateMachine) -> io::Result<()> {
+        self.restore_from(blocks(self.bytes())?, machine)
     }
 
-    /// As [`restore`](Self::restore), through a reader of the file's [`bytes`](Self::bytes).
-    pub(crate) fn restore_from(
+    /// As [`restore`](Self::restore) without the SHA-256, through a reader of the file's
+    /// [`bytes`](Self::bytes).
+    pub(crate) fn load(&self, bytes: impl io::Read, machine: &dyn StateMachine) -> io::Result<()> {
+        self.restore_from(blocks(bytes)?.without_hash(), machine)
+    }
+
+    fn restore_from(
         &self,
-        bytes: impl io::Read,
+        mut reader: BlockReader<impl io::Read>,
         machine: &dyn StateMachine,
-    ) -> io::Result<[u8; 32]> {
-        let mut reader = blocks(bytes)?;
+    ) -> io::Result<()> {
         machine.restore(self.index(), &mut reader)?;
         reader.finish()
     }
@@ -105,8 +109,7 @@ impl SnapshotFile {
     pub(crate) fn copy_state(&self, to: &mut dyn Write) -> io::Result<()> {
         let mut reader = blocks(self.bytes())?;
         io::copy(&mut reader, to)?;
-        reader.finish()?;
-        Ok(())
+        reader.finish()
     }
 
     /// Checks every block. Blocks.
@@ -316,7 +319,7 @@ impl IncomingSnapshot {
         self.file.finish()?;
 
         let mut snapshot = open_file(&self.path)?;
-        snapshot.verify()?;
+        blocks(snapshot.bytes())?.without_hash().verify()?;
         snapshot.temporary = Some(Arc::new(self.temporary));
         Ok(snapshot)
     }

@@ -41,5 +41,5 @@ pub use stand_in::{Fault, StandIn};
 pub use tls::TlsClient;
 pub use usage::{
     cpu_seconds, exact_cpu_seconds, kernel_seconds, own_thread_sleeps, peak_resident_bytes,
-    resident_bytes, thread_sleeps,
+    private_bytes, resident_bytes, sleeps_by_thread, thread_sleeps, written_bytes,
 };

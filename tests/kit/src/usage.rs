@@ -55,11 +55,19 @@ pub fn exact_cpu_seconds(pid: u32) -> f64 {
 
 /// Times that the threads of a process have gone to sleep, without ended threads.
 pub fn thread_sleeps(pid: u32) -> u64 {
+    sleeps_by_thread(pid).map(|(_, sleeps)| sleeps).sum()
+}
+
+/// Id of each thread of a process, with the times that it has gone to sleep.
+pub fn sleeps_by_thread(pid: u32) -> impl Iterator<Item = (u32, u64)> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
         .into_iter()
         .flatten()
         .flatten();
-    threads.filter_map(|thread| sleeps(&thread.path())).sum()
+    threads.filter_map(|thread| {
+        let id = thread.file_name().to_str()?.parse().ok()?;
+        Some((id, sleeps(&thread.path())?))
+    })
 }
 
 /// Times that the calling thread has gone to sleep.
@@ -80,6 +88,20 @@ fn sleeps(thread: &Path) -> Option<u64> {
 /// Resident memory of a process in bytes; 0 if the process does not exist.
 pub fn resident_bytes(pid: u32) -> u64 {
     status_bytes(pid, "VmRSS:")
+}
+
+/// Part of [`resident_bytes`] that no file backs, so without the program itself.
+pub fn private_bytes(pid: u32) -> u64 {
+    status_bytes(pid, "RssAnon:")
+}
+
+/// Bytes that a process has written to disks, in whole pages. The process must exist.
+pub fn written_bytes(pid: u32) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/io")).expect("the kernel counts I/O");
+    let bytes = text
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    bytes.expect("the file has this field")
 }
 
 /// Largest resident memory of a process so far, in bytes; 0 if the process does not exist.

@@ -111,9 +111,10 @@ fn head(cluster: String) -> Head {
     }
 }
 
-/// Reads a file to its end, as an installation does.
+/// Reads a file to its end, as a load does.
 fn read(bytes: &[u8]) -> std::io::Result<(Head, Vec<u8>)> {
-    let (mut reader, head) = BlockReader::new(bytes)?;
+    let (reader, head) = BlockReader::new(bytes)?;
+    let mut reader = reader.without_hash();
     let mut state = Vec::new();
     reader.read_to_end(&mut state)?;
     reader.finish()?;
