@@ -1,8 +1,8 @@
 //! Compaction of the log: when to take snapshots, and how much of the log to keep for lagging
 //! members.
 //!
-//! A restart loads the snapshot and replays the log behind it. So a snapshot is taken before that
-//! replay costs as much as the load. The entries before the former snapshot are purged then: a
+//! A restart loads the snapshot and replays the log behind it. So a snapshot is taken when that
+//! replay costs several loads. The entries before the former snapshot are purged then: a
 //! member that lacks them gets its state sooner from a snapshot. The number of entries and the size
 //! of the log have limits, too.
 //!
@@ -49,12 +49,12 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Share of the limits at which each member writes a large snapshot, in eighths, by its rank.
 const EIGHTHS: [u64; 5] = [8, 7, 6, 9, 10];
 
-/// Cost of a replay at which a snapshot is taken, in percent of the last snapshot's size. The rest
-/// is for the member's share, and for the entries that arrive while the snapshot is written.
-const REPLAY_PERCENT: u64 = 60;
+/// Cost of a replay at which a snapshot is taken, in percent of the last snapshot's size. A member
+/// votes during a replay, and restarts are rare, but snapshots cost CPU time and writes all day.
+const REPLAY_PERCENT: u64 = 450;
 
 /// Cost of a replay that is worth no snapshot: it takes about as long as the start of a process.
-const REPLAY_COST_MIN: u64 = 4 << 20;
+const REPLAY_COST_MIN: u64 = 8 << 20;
 
 /// Transfers to members that lag behind.
 #[derive(Default)]

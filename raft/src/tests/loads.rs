@@ -275,7 +275,7 @@ async fn a_damaged_snapshot_ends_a_member_that_has_counted() {
 async fn costly_entries_cause_snapshots_and_a_late_member_gets_one() {
     let mut world = SimulatedCluster::with_snapshots().await;
     let costly = LargeState {
-        entry_cost: 1 << 20,
+        entry_cost: 2 << 20,
         ..LargeState::default()
     };
     world.restart_with(3, costly).await;

@@ -382,12 +382,12 @@ fn is_routine(command: &Command) -> bool {
 }
 
 /// Time to apply an entry of this length, as the bytes of a snapshot that load in the same time.
-/// The weights are measured at 300,000 connections with three topics each.
+/// The weights are measured at a million connections with two topics each.
 fn replay_cost(entry: &Entry, length: usize) -> u64 {
-    const ENTRY: usize = 100;
-    const CHANGE: usize = 175;
+    const ENTRY: usize = 300;
+    const CHANGE: usize = 400;
     // Reclaiming goes in order and makes no events.
-    const RECLAIMED: usize = 100;
+    const RECLAIMED: usize = 250;
 
     let cost = |command: &Command| match command {
         Command::Reclaim { .. } => command.size() * RECLAIMED,

@@ -10,6 +10,7 @@ mod messages;
 mod requests;
 pub mod rolling;
 mod rust_paths;
+mod snapshots;
 mod state;
 mod storage;
 mod tokens;

@@ -1,9 +1,10 @@
 //! Rolling upgrades under load, straight from each release.
 
-use switchboard_test_kit::Launch;
+use switchboard_test_kit::{Launch, RELEASES, released_program};
 
 use super::{for_each_release, wait_usable};
 use crate::harness::{Cluster, Load, PROGRAM, Process, in_time};
+use crate::retention::take_snapshots;
 use crate::security::traffic::{PushFailure, Traffic};
 
 /// Settings of gateways with which clients have time to move on a slow machine.
@@ -152,4 +153,21 @@ async fn a_cluster_of_each_release_is_upgraded_under_load_and_nobody_notices() {
         users.finish(&cluster, 1).await;
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_goes_back_to_the_last_release_under_load_with_the_snapshots_of_today() {
+    let Some(last) = released_program(RELEASES[RELEASES.len() - 1]) else {
+        return;
+    };
+    let mut cluster = Cluster::secured(3);
+    let users = Users::start(&mut cluster, [&[], &["--log-engine=sled"], &[]], 2).await;
+    take_snapshots(&cluster).await;
+
+    let downgrade = |launch: &mut Launch| launch.program.clone_from(&last);
+    users.replace_gateways(&mut cluster, downgrade).await;
+    for id in 1..=3 {
+        users.replace_node(&mut cluster, id, downgrade).await;
+    }
+    users.finish(&cluster, 1).await;
 }
