@@ -126,8 +126,8 @@ impl Change {
         }))
     }
 
-    /// Checks a stored form; `None` if it is invalid.
-    pub(super) fn from_record(record: ChangeRecord) -> Option<Self> {
+    /// Checks a stored form, and returns its events beside the change. `None` if it is invalid.
+    pub(super) fn from_record(record: ChangeRecord) -> Option<(Self, Vec<Event>)> {
         let plain = match &record.frame {
             FrameRecord::Plain(bytes) => bytes.clone(),
             FrameRecord::Compressed(bytes) => decompress(bytes)?.into(),
@@ -171,7 +171,7 @@ impl Change {
             events: Lock::default(),
         };
         change.compress();
-        Some(change)
+        Some((change, events))
     }
 
     /// Whether the frame has events. A revision may have only member events.
@@ -249,18 +249,16 @@ impl Change {
 
     /// Adds the events of this change to an index.
     pub(super) fn index_events(&self, events: &[Event], index: &mut EventIndex) {
-        let first = EventPlace {
+        index.add(self.first_place(), events.iter().map(user_event));
+    }
+
+    /// Place of the first event.
+    pub(super) fn first_place(&self) -> EventPlace {
+        EventPlace {
             revision: self.revision,
             event: 0,
             row: None,
-        };
-        let of_users = events.iter().map(|event| {
-            Some(UserEvent {
-                user: event.user()?,
-                is_close: event_json::is_close(event),
-            })
-        });
-        index.add(first, of_users);
+        }
     }
 
     /// Adds some of the connections that the end of a session closed, if they are listed.
@@ -307,6 +305,14 @@ impl Change {
 
         fixed + frame + self.steps() * STEP_BYTES + ends + members
     }
+}
+
+/// Facts of an event for the index; `None` if it has no user.
+pub(super) fn user_event(event: &Event) -> Option<UserEvent<'_>> {
+    Some(UserEvent {
+        user: event.user()?,
+        is_close: event_json::is_close(event),
+    })
 }
 
 fn has_url(event: &Event) -> bool {

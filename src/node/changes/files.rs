@@ -86,7 +86,8 @@ impl SegmentFiles {
         }
 
         let path = listing.as_ref()?.covering(until)?.path.clone();
-        let error = match fs::read(&path).and_then(|bytes| Segment::decode(&bytes, until)) {
+        let decode = |bytes: Vec<u8>| Segment::decode_for(&bytes, until, Some(self.hub.key));
+        let error = match fs::read(&path).and_then(decode) {
             Ok(segment) => return Some(segment),
             Err(error) => error,
         };

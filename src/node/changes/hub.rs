@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use super::change::Change;
 use super::closed_connections::RetainedSessionEnd;
 use super::interests::Interests;
-use super::user_index::{EventIndex, EventPlace};
+use super::user_index::{EventIndex, EventPlace, IndexKey};
 pub(crate) use gap::Gap;
 use gap::GapIndex;
 
@@ -57,6 +57,7 @@ pub(crate) struct WatchHub {
     /// Values that take milliseconds to free, which applying must not wait for.
     dropped: Mutex<Vec<Garbage>>,
     retention: Retention,
+    pub(super) key: IndexKey,
     pub(crate) interests: Arc<Interests>,
 }
 
@@ -125,8 +126,10 @@ pub(crate) struct RetentionStats {
 
 impl WatchHub {
     pub(crate) fn new(retention: Retention) -> Self {
+        let key = IndexKey::random();
         Self {
-            held: Mutex::new(RetainedChanges::new(0, retention)),
+            held: Mutex::new(RetainedChanges::new(0, retention, key)),
+            key,
             applied: watch::Sender::default(),
             unsettled: watch::Sender::new(Revision::MAX),
             work: Notify::new(),
@@ -227,8 +230,10 @@ impl WatchHub {
     pub(crate) fn restart(&self, revision: Revision) {
         let former = {
             let mut held = self.held();
-            let former =
-                std::mem::replace(&mut *held, RetainedChanges::new(revision, self.retention));
+            let former = std::mem::replace(
+                &mut *held,
+                RetainedChanges::new(revision, self.retention, self.key),
+            );
             self.publish_unsettled(&held);
             self.backfill.send_replace(Some(revision));
             former
@@ -492,7 +497,7 @@ impl WatchHub {
 }
 
 impl RetainedChanges {
-    fn new(floor: Revision, retention: Retention) -> Self {
+    fn new(floor: Revision, retention: Retention, key: IndexKey) -> Self {
         Self {
             changes: VecDeque::new(),
             decoded: VecDeque::new(),
@@ -502,7 +507,7 @@ impl RetainedChanges {
             is_full: false,
             events: 0,
             bytes: 0,
-            by_user: EventIndex::new(retention.events),
+            by_user: EventIndex::new(retention.events, key),
             gap_indexes: Vec::new(),
             unsettled: VecDeque::new(),
             app_starts: BTreeMap::new(),

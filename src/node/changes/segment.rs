@@ -14,8 +14,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Revision;
 
-use super::change::{Change, ChangeRecord};
+use super::change::{Change, ChangeRecord, user_event};
 use super::compression::decompress;
+use super::user_index::{IndexKey, Tag};
 
 const MAGIC: &[u8; 7] = b"SWBEVTS";
 const FORMAT: u8 = 1;
@@ -29,6 +30,8 @@ pub(crate) struct Segment {
     pub(crate) app_starts: BTreeMap<Arc<str>, Revision>,
     /// Changes, in order.
     pub(crate) changes: Vec<Arc<Change>>,
+    /// Tags of the events of each change, if the segment was decoded for the index of a hub.
+    pub(crate) tags: Vec<Box<[Tag]>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,16 +59,26 @@ impl Segment {
     /// # Errors
     /// `InvalidData` with the reason.
     pub(crate) fn decode(bytes: &[u8], until: Revision) -> io::Result<Self> {
+        Self::decode_for(bytes, until, None)
+    }
+
+    /// Like [`Self::decode`]. With the key of a hub, that hub need not decode the events again.
+    pub(super) fn decode_for(
+        bytes: &[u8],
+        until: Revision,
+        key: Option<IndexKey>,
+    ) -> io::Result<Self> {
         let record: SegmentRecord = postcard::from_bytes(&unseal(bytes)?).map_err(invalid)?;
         if until <= record.after || until > record.until {
             return Err(invalid(format!("it lacks the revision {until}")));
         }
 
         let mut changes = Vec::with_capacity(record.changes.len());
+        let mut tags = Vec::new();
         let mut previous = record.after;
         for stored in record.changes {
-            let change = Change::from_record(stored)
-                .filter(|change| change.revision > previous)
+            let (change, events) = Change::from_record(stored)
+                .filter(|(change, _)| change.revision > previous)
                 .ok_or_else(|| invalid(format!("the change after {previous} is invalid")))?;
             if change.revision > until {
                 break;
@@ -73,6 +86,14 @@ impl Segment {
 
             previous = change.revision;
             changes.push(Arc::new(change));
+            if let Some(key) = key {
+                tags.push(
+                    events
+                        .iter()
+                        .map(|event| key.tag(user_event(event)))
+                        .collect(),
+                );
+            }
         }
 
         Ok(Self {
@@ -80,6 +101,7 @@ impl Segment {
             until,
             app_starts: record.app_starts,
             changes,
+            tags,
         })
     }
 }

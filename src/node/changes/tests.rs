@@ -91,7 +91,14 @@ fn backfilled(
     snapshot: Revision,
     read: impl Fn(Revision) -> Option<Segment>,
 ) -> Arc<WatchHub> {
-    let hub = hub(events);
+    backfill(hub(events), snapshot, read)
+}
+
+fn backfill(
+    hub: Arc<WatchHub>,
+    snapshot: Revision,
+    read: impl Fn(Revision) -> Option<Segment>,
+) -> Arc<WatchHub> {
     hub.restart(snapshot);
 
     let mut gap = hub.gap();
@@ -104,8 +111,9 @@ fn backfilled(
 }
 
 fn from_files(dir: &Path, events: usize, snapshot: Revision) -> Arc<WatchHub> {
-    let files = SegmentFiles::new(dir, hub(0));
-    backfilled(events, snapshot, |until| files.read(CLUSTER, until))
+    let hub = hub(events);
+    let files = SegmentFiles::new(dir, Arc::clone(&hub));
+    backfill(hub, snapshot, |until| files.read(CLUSTER, until))
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
@@ -185,6 +193,10 @@ fn after_300_snapshots_and_many_restarts_a_few_files_have_the_whole_retention() 
             restarted = from_files(dir.path(), RETAINED, revision);
             assert_eq!(restarted.floor(), running.floor());
             assert_eq!(restarted.retained().events, running.retained().events);
+
+            let mut rng = fastrand::Rng::with_seed(revision - 1);
+            let user = format!("{:x}", rng.u128(..));
+            assert_eq!(restarted.last_seen(&[&user]), [Some(revision - 1)]);
         }
     }
     assert!(running.floor() > 200);

@@ -41,10 +41,38 @@ pub(super) struct UserEvent<'a> {
     pub(super) is_close: bool,
 }
 
+/// Random key of the hashes in the indexes of one hub.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct IndexKey(u64);
+
+/// Form of an event in an index: the hash of its user and [`CLOSE`], or 0 without a user.
+pub(crate) type Tag = u64;
+
+impl IndexKey {
+    pub(super) fn random() -> Self {
+        Self(random::number())
+    }
+
+    pub(super) fn tag(self, event: Option<UserEvent<'_>>) -> Tag {
+        match event {
+            Some(event) if event.is_close => self.hash(event.user) | CLOSE,
+            Some(event) => self.hash(event.user),
+            None => 0,
+        }
+    }
+
+    fn hash(self, user: &str) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        hasher.write_u64(self.0);
+        hasher.write(user.as_bytes());
+        hasher.finish() & !CLOSE
+    }
+}
+
 /// Index of events by user. Steps are numbered from 1.
 #[derive(Debug)]
 pub(super) struct EventIndex {
-    key: u64,
+    key: IndexKey,
     /// Number of the latest step of each bucket.
     buckets: Vec<u64>,
     steps: VecDeque<Step>,
@@ -56,8 +84,7 @@ pub(super) struct EventIndex {
 #[derive(Debug, Clone, Copy)]
 #[repr(C, packed(4))]
 struct Step {
-    /// 0 for an event without a user.
-    tag: u64,
+    tag: Tag,
     /// Distance to the previous step of the bucket, which may be gone. No index holds `u32::MAX`
     /// steps.
     back: u32,
@@ -80,10 +107,10 @@ pub(super) struct Walk {
 
 impl EventIndex {
     /// Creates an index for about this many events.
-    pub(super) fn new(events: usize) -> Self {
+    pub(super) fn new(events: usize, key: IndexKey) -> Self {
         let buckets = (events / EVENTS_PER_BUCKET).clamp(1, BUCKETS_MAX);
         Self {
-            key: random::number(),
+            key,
             buckets: vec![0; buckets.next_power_of_two()],
             steps: VecDeque::new(),
             runs: VecDeque::new(),
@@ -98,16 +125,17 @@ impl EventIndex {
         place: EventPlace,
         events: impl Iterator<Item = Option<UserEvent<'a>>>,
     ) {
+        let key = self.key;
+        self.add_tags(place, events.map(|event| key.tag(event)));
+    }
+
+    /// Like [`Self::add`], with tags of the same key.
+    pub(super) fn add_tags(&mut self, place: EventPlace, tags: impl Iterator<Item = Tag>) {
         let number = self.first + self.steps.len() as u64;
         self.runs.push_back(Run { number, place });
 
         let from = self.steps.len();
-        for event in events {
-            let tag = match event {
-                Some(event) if event.is_close => self.hash(event.user) | CLOSE,
-                Some(event) => self.hash(event.user),
-                None => 0,
-            };
+        for tag in tags {
             self.steps.push_back(Step {
                 tag,
                 back: u32::MAX,
@@ -157,7 +185,7 @@ impl EventIndex {
     }
 
     pub(super) fn begin_walk(&self, user: &str) -> Walk {
-        let hash = self.hash(user);
+        let hash = self.key.hash(user);
         Walk {
             hash,
             next: self.buckets[hash as usize & (self.buckets.len() - 1)],
@@ -206,13 +234,6 @@ impl EventIndex {
             },
         }
     }
-
-    fn hash(&self, user: &str) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        hasher.write_u64(self.key);
-        hasher.write(user.as_bytes());
-        hasher.finish() & !CLOSE
-    }
 }
 
 #[cfg(test)]
@@ -233,7 +254,7 @@ mod tests {
     #[test]
     fn every_user_has_a_trail_of_what_is_retained() {
         // All users share one bucket.
-        let mut by_user = EventIndex::new(1);
+        let mut by_user = EventIndex::new(1, IndexKey::random());
         for revision in 1..=9 {
             let user = if revision % 3 == 0 { "b" } else { "a" };
             let events = [None, event(user, revision % 4 == 0)];

@@ -154,6 +154,7 @@ impl FeedLines {
             until,
             app_starts: BTreeMap::new(),
             changes: Vec::new(),
+            tags: Vec::new(),
         };
         SegmentBuilder {
             lines: self,

@@ -6,7 +6,7 @@ use switchboard_directory::Revision;
 
 use super::{RetainedChange, Retention, WatchHub};
 use crate::changes::segment::Segment;
-use crate::changes::user_index::EventIndex;
+use crate::changes::user_index::{EventIndex, IndexKey};
 
 /// Estimated memory of the changes in a segment. The last change may exceed it.
 const SEGMENT_BYTES: usize = 4 << 20;
@@ -80,6 +80,11 @@ impl WatchHub {
         }
 
         let start = gap.start();
+        let index = GapIndex {
+            until: gap.end,
+            by_user: Arc::new(index_of(&gap.segments, self.key)),
+        };
+
         let mut changes = Vec::new();
         let mut app_starts = Vec::new();
         for segment in gap.segments.into_iter().rev() {
@@ -90,10 +95,6 @@ impl WatchHub {
             app_starts.extend(segment.app_starts);
         }
         let events: usize = changes.iter().map(|kept| kept.change.len()).sum();
-        let index = GapIndex {
-            until: gap.end,
-            by_user: Arc::new(index_of(&changes)),
-        };
 
         let mut held = self.held();
         if held.floor != gap.end {
@@ -146,6 +147,7 @@ impl WatchHub {
             until,
             app_starts,
             changes,
+            tags: Vec::new(),
         })
     }
 
@@ -185,15 +187,20 @@ impl WatchHub {
     }
 }
 
-/// Indexes changes whose ends of sessions are listed.
-fn index_of(changes: &[RetainedChange]) -> EventIndex {
-    let steps = changes.iter().map(|kept| kept.change.steps()).sum();
-    let mut index = EventIndex::new(steps);
+/// Indexes the segments of a gap, whose ends of sessions are listed.
+fn index_of(segments: &[Segment], key: IndexKey) -> EventIndex {
+    let changes = segments.iter().flat_map(|segment| &segment.changes);
+    let mut index = EventIndex::new(changes.map(|change| change.steps()).sum(), key);
 
-    for RetainedChange { change, .. } in changes {
-        change.index_events(&change.events(), &mut index);
-        for end in &change.ends {
-            change.index_rows(end.event, 0..end.expected(), &mut index);
+    for segment in segments.iter().rev() {
+        for (n, change) in segment.changes.iter().enumerate() {
+            match segment.tags.get(n) {
+                Some(tags) => index.add_tags(change.first_place(), tags.iter().copied()),
+                None => change.index_events(&change.events(), &mut index),
+            }
+            for end in &change.ends {
+                change.index_rows(end.event, 0..end.expected(), &mut index);
+            }
         }
     }
     index
