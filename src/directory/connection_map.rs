@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::copy::ConnectionList;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::outcome::Connection;
+use super::packed::ConnectionRef;
 use super::page::runs;
 use super::pages::Pages;
 use super::users::{UserIndex, hash_of};
@@ -19,10 +21,14 @@ pub struct ConnectionMap {
 impl ConnectionMap {
     /// Adds a connection, or replaces its data. Returns whether the connection is new.
     pub fn put(&mut self, id: ConnectionId, connection: &Connection) -> bool {
+        self.put_borrowed(id, connection.into())
+    }
+
+    fn put_borrowed(&mut self, id: ConnectionId, connection: ConnectionRef<'_>) -> bool {
         let is_new = self.remove(id).is_none();
-        let location = self.pages.put(id, connection);
+        let location = self.pages.put_run(&[(id, connection)]).of(id);
         self.users
-            .insert(hash_of(&connection.user), location, &self.pages);
+            .insert(hash_of(connection.user), location, &self.pages);
         is_new
     }
 
@@ -33,16 +39,28 @@ impl ConnectionMap {
         connections: &[(ConnectionId, Arc<Connection>)],
         mut on_new: impl FnMut(Vec<Epoch>),
     ) {
-        for run in runs(connections) {
+        self.load(&connections.into(), |_| true, |_, epochs| on_new(epochs));
+    }
+
+    /// Like [`Self::extend`], for the connections of the sessions that `is_wanted` selects.
+    /// `on_new` also gets the session of the new connection.
+    #[doc(hidden)]
+    pub fn load(
+        &mut self,
+        connections: &ConnectionList<'_>,
+        is_wanted: impl Fn(Epoch) -> bool,
+        mut on_new: impl FnMut(Epoch, Vec<Epoch>),
+    ) {
+        for run in runs(&connections.0).filter(|run| is_wanted(run[0].0.epoch)) {
             if !self.pages.has_page(run[0].0) {
                 self.add_page(run, &mut on_new);
                 continue;
             }
 
             for (id, connection) in run {
-                let epochs = self.epochs_of(&connection.user);
-                if self.put(*id, connection) {
-                    on_new(epochs);
+                let epochs = self.epochs_of(connection.user);
+                if self.put_borrowed(*id, *connection) {
+                    on_new(id.epoch, epochs);
                 }
             }
         }
@@ -50,20 +68,16 @@ impl ConnectionMap {
 
     fn add_page(
         &mut self,
-        run: &[(ConnectionId, Arc<Connection>)],
-        on_new: &mut impl FnMut(Vec<Epoch>),
+        run: &[(ConnectionId, ConnectionRef<'_>)],
+        on_new: &mut impl FnMut(Epoch, Vec<Epoch>),
     ) {
-        let run = Vec::from_iter(
-            run.iter()
-                .map(|(id, connection)| (*id, connection.as_ref().into())),
-        );
-        let locations = self.pages.put_run(&run);
+        let locations = self.pages.put_run(run);
 
         let hashes = self
             .users
             .prefetch(run.iter().map(|(_, connection)| connection.user));
         for ((id, connection), hash) in run.iter().zip(hashes) {
-            on_new(self.epochs_by_hash(hash, connection.user));
+            on_new(id.epoch, self.epochs_by_hash(hash, connection.user));
             self.users.insert(hash, locations.of(*id), &self.pages);
         }
     }
@@ -162,6 +176,13 @@ impl ConnectionMap {
             .scan(epoch, after)
             .map(|(id, packed)| (id, packed.to_connection()))
     }
+
+    /// Checks that the pages and the index agree.
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) fn check(&self) -> Result<(), String> {
+        self.pages.check()?;
+        self.users.check(&self.pages)
+    }
 }
 
 impl std::fmt::Debug for ConnectionMap {
@@ -228,8 +249,7 @@ mod tests {
                 let listed = bulk.of_user(user, |id, _| (id.epoch != 2).then_some(id));
                 assert_eq!(bulk.count_of(user, |epoch| epoch != 2), listed.len());
             }
-            bulk.pages.check().unwrap();
-            bulk.users.check(&bulk.pages).unwrap();
+            bulk.check().unwrap();
         }
     }
 }

@@ -193,12 +193,8 @@ impl Directory {
                 .scan(*epoch, None)
                 .filter(|(_, connection)| connection.claim.is_some())
                 .count();
-            let topics = self
-                .topics
-                .of_session(*epoch, None)
-                .chain(self.members.0.of_session(*epoch, None))
-                .count();
-            if (alive.exclusive, alive.topics) != (exclusive as u64, topics as u64) {
+            let topics = self.topics.count_in(*epoch) + self.members.pairs.count_in(*epoch);
+            if (alive.exclusive, alive.topics) != (exclusive as u64, topics) {
                 return Err(format!(
                     "session {epoch} has {exclusive} exclusive ones, {topics} topics: {alive:?}"
                 ));

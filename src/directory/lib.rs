@@ -20,6 +20,8 @@ mod batch;
 mod changes;
 mod command;
 mod connection_map;
+#[doc(hidden)]
+pub mod copy;
 mod drains;
 mod expiring;
 mod former_gateways;

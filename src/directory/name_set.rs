@@ -6,6 +6,7 @@
 //! and with millions of names most of those miss the cache.
 
 pub(super) mod abbreviated;
+mod number_filter;
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use super::packed::{RecordReader, put_varint, text, varint_bytes};
 use super::page::{make_room, replace, shrink};
+use number_filter::NumberFilter;
 
 /// Size above which a block is split. A search reads half a leaf, and a node costs about 120 bytes
 /// beside its records.
@@ -24,6 +26,9 @@ const BLOCK_BYTES_MIN: usize = BLOCK_BYTES_MAX / 4;
 /// Size up to which a run of pairs fills a leaf. Both halves then have room for later pairs.
 const FILLED_BYTES: usize = BLOCK_BYTES_MAX * 3 / 2;
 
+/// Size of a leaf that a run of pairs gets for itself, which has room for later pairs, too.
+const NEW_LEAF_BYTES: usize = FILLED_BYTES / 2;
+
 /// Size of a line of the processor's cache.
 const LINE_BYTES: usize = 64;
 
@@ -31,20 +36,24 @@ const LINE_BYTES: usize = 64;
 const SMALLEST: &[u8] = &[0, 0];
 
 /// Set of pairs, ordered by name and then by number. Cheap to clone.
+///
+/// `WORDS` is the size of a filter in each leaf, for sets that are searched by number, too.
 #[derive(Debug, Clone, Default)]
-pub(super) struct NameSet {
-    root: Arc<Node>,
+pub(super) struct NameSet<const WORDS: usize = 0> {
+    root: Arc<Node<WORDS>>,
     len: usize,
     bytes: usize,
 }
 
 /// Leaf or branch. Only the root can be empty, and a branch has two children or more.
 #[derive(Debug, Clone, Default)]
-struct Node {
+struct Node<const WORDS: usize> {
     /// Pairs of a leaf, or the lower bound of each child.
     block: Vec<u8>,
     /// Children, each after the offset of its bound.
-    children: Vec<(usize, Arc<Node>)>,
+    children: Vec<(usize, Arc<Self>)>,
+    /// Numbers of a leaf; empty in a branch.
+    numbers: NumberFilter<WORDS>,
 }
 
 /// Pair in a block.
@@ -78,7 +87,9 @@ impl<'a> Pair<'a> {
         }
     }
 
-    fn write(self, out: &mut Vec<u8>) {
+    /// Appends the record, which is also the postcard form of the name and the number.
+    #[inline]
+    pub(super) fn write(self, out: &mut Vec<u8>) {
         put_varint(out, self.bytes.len() as u64);
         out.extend_from_slice(self.bytes);
         put_varint(out, self.number);
@@ -195,12 +206,12 @@ fn insert_records(leaf: &mut Vec<u8>, offset: usize, pairs: &[Pair<'_>]) -> usiz
     bytes
 }
 
-/// First of these pairs, and the further ones that fit into a leaf.
-fn fitting<'a>(pairs: &'a [Pair<'a>], leaf: &[u8]) -> &'a [Pair<'a>] {
-    let mut bytes = leaf.len();
+/// First of these pairs, and the further ones that fit into `room` bytes.
+fn fitting<'a>(pairs: &'a [Pair<'a>], room: usize) -> &'a [Pair<'a>] {
+    let mut bytes = 0;
     for (count, pair) in pairs.iter().enumerate() {
         bytes += pair.record_bytes();
-        if bytes > FILLED_BYTES {
+        if bytes > room {
             return &pairs[..count.max(1)];
         }
     }
@@ -255,7 +266,7 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Place {
     Place { previous, record }
 }
 
-impl NameSet {
+impl<const WORDS: usize> NameSet<WORDS> {
     /// Adds a pair. Returns `None` if the set had it.
     pub(super) fn insert(&mut self, pair: Pair<'_>) -> Option<NameUse> {
         let name_use = self.edit(pair, |leaf, _| {
@@ -281,7 +292,8 @@ impl NameSet {
             let (count, bytes) = self.edit(first, |leaf, later_bounds| {
                 let offset = find(leaf, first).record.start;
                 let limit = first_pair(&leaf[offset..]).or_else(|| first_pair(later_bounds));
-                let count = count_below(fitting(pairs, leaf), limit);
+                let room = FILLED_BYTES.saturating_sub(leaf.len());
+                let count = count_below(fitting(pairs, room), limit);
                 (count, insert_records(leaf, offset, &pairs[..count]))
             });
 
@@ -289,7 +301,31 @@ impl NameSet {
             self.bytes += bytes;
             // The run is empty if the set has its first pair.
             pairs = &pairs[count.max(1)..];
+
+            if !self.root.children.is_empty() && self.last() < pairs.first().copied() {
+                pairs = self.push_leaves(pairs);
+            }
         }
+    }
+
+    /// Adds whole leaves behind the last pair, below a root that is a branch. Returns the pairs
+    /// that don't fill another leaf.
+    fn push_leaves<'a, 'b>(&mut self, mut pairs: &'a [Pair<'b>]) -> &'a [Pair<'b>] {
+        while let Some((run, rest)) = pairs.split_at_checked(fitting(pairs, NEW_LEAF_BYTES).len())
+            && !rest.is_empty()
+        {
+            let mut leaf = Node {
+                numbers: NumberFilter::of(run.iter().map(|pair| pair.number)),
+                ..Node::default()
+            };
+            self.bytes += insert_records(&mut leaf.block, 0, run);
+            self.len += run.len();
+
+            Arc::make_mut(&mut self.root).push_leaf(leaf);
+            self.mend_root();
+            pairs = rest;
+        }
+        pairs
     }
 
     /// Removes a pair. Returns `None` if the set lacked it.
@@ -314,25 +350,29 @@ impl NameSet {
     /// Changes the leaf in which a pair belongs, and adds or removes a level if necessary. `change`
     /// also gets records that begin with the bound of the next leaf, if there is one.
     fn edit<T>(&mut self, pair: Pair<'_>, change: impl FnOnce(&mut Vec<u8>, &[u8]) -> T) -> T {
-        let root = Arc::make_mut(&mut self.root);
-        let result = root.edit(pair, &[], change);
+        let result = Arc::make_mut(&mut self.root).edit(pair, &[], change);
+        self.mend_root();
+        result
+    }
 
-        // The tree grows and shrinks only at its root, so all leaves have the same depth.
+    /// Adds or removes a level. That happens only at the root, so all leaves have the same depth.
+    fn mend_root(&mut self) {
+        let root = Arc::make_mut(&mut self.root);
         if let Some(upper) = root.split() {
             let lower = Arc::new(std::mem::take(root));
             *root = Node {
                 block: SMALLEST.to_vec(),
                 children: vec![(0, lower)],
+                numbers: NumberFilter::default(),
             };
             root.insert_child(1, upper);
         } else if let [(_, only)] = &root.children[..] {
             self.root = Arc::clone(only);
         }
-        result
     }
 
     /// Pairs from this one on, in order.
-    pub(super) fn from(&self, first: Pair<'_>) -> impl Iterator<Item = Pair<'_>> + use<'_> {
+    pub(super) fn from(&self, first: Pair<'_>) -> impl Iterator<Item = Pair<'_>> + use<'_, WORDS> {
         let (leaf, later) = self.leaves_from(first);
         let offset = find(leaf, first).record.start;
 
@@ -342,8 +382,48 @@ impl NameSet {
             .map(|(_, pair)| pair)
     }
 
+    /// Names that have the number of this pair, from the pair on and in order. The search visits
+    /// each later leaf, and reads those whose filter may hold the number.
+    pub(super) fn with_number(
+        &self,
+        first: Pair<'_>,
+    ) -> impl Iterator<Item = &str> + use<'_, WORDS> {
+        let mut node = &*self.root;
+        let mut unvisited = Vec::new();
+        while !node.children.is_empty() {
+            let index = node.child_for(first);
+            unvisited.push(node.children[index + 1..].iter());
+            node = &node.children[index].1;
+        }
+        let offset = find(&node.block, first).record.start;
+
+        let number = first.number;
+        let wanted = NumberFilter::of([number]);
+        let later = std::iter::from_fn(move || {
+            loop {
+                let siblings = unvisited.last_mut()?;
+                let next = siblings
+                    .find(|(_, node)| !node.children.is_empty() || node.numbers.covers(&wanted));
+                match next {
+                    Some((_, leaf)) if leaf.children.is_empty() => return Some(&leaf.block[..]),
+                    Some((_, branch)) => unvisited.push(branch.children.iter()),
+                    None => drop(unvisited.pop()),
+                }
+            }
+        });
+
+        std::iter::once(&node.block[offset..])
+            .chain(later.inspect(|leaf| prefetch_block(leaf)))
+            .flat_map(records)
+            .filter(move |(_, pair)| pair.number == number)
+            .map(|(_, pair)| pair.name())
+    }
+
     /// Block in which a pair belongs, and all later ones.
-    fn leaves_from(&self, first: Pair<'_>) -> (&[u8], impl Iterator<Item = &[u8]> + use<'_>) {
+    fn leaves_from(
+        &self,
+        first: Pair<'_>,
+    ) -> (&[u8], impl Iterator<Item = &[u8]> + use<'_, WORDS>) {
         let (leaf, mut next) = self.leaf_of(first);
 
         // Leaves have no links, so each further one is found from the root, by its bound.
@@ -388,7 +468,7 @@ impl NameSet {
 
     /// Estimated memory, in bytes.
     pub(super) fn state_bytes(&self) -> usize {
-        size_of::<Node>() + self.bytes + self.bytes / 4
+        size_of::<Node<WORDS>>() + self.bytes + self.bytes / 4
     }
 
     /// Checks the order, the bounds and the counts.
@@ -402,7 +482,7 @@ impl NameSet {
     }
 }
 
-impl Node {
+impl<const WORDS: usize> Node<WORDS> {
     #[inline]
     fn bound(&self, offset: usize) -> Pair<'_> {
         Pair::read(&mut RecordReader(&self.block[offset..]))
@@ -436,6 +516,16 @@ impl Node {
         if self.children.is_empty() { 1 } else { 2 }
     }
 
+    /// Filter that belongs to the present block.
+    fn filter(&self) -> NumberFilter<WORDS> {
+        let pairs = if self.children.is_empty() {
+            &self.block[..]
+        } else {
+            &[]
+        };
+        NumberFilter::of(records(pairs).map(|(_, pair)| pair.number))
+    }
+
     /// Changes a leaf, and mends the sizes of the nodes between it and this one.
     fn edit<T>(
         &mut self,
@@ -444,7 +534,9 @@ impl Node {
         change: impl FnOnce(&mut Vec<u8>, &[u8]) -> T,
     ) -> T {
         if self.children.is_empty() {
-            return change(&mut self.block, later_bounds);
+            let result = change(&mut self.block, later_bounds);
+            self.numbers = self.filter();
+            return result;
         }
 
         let mut index = self.child_for(pair);
@@ -465,6 +557,21 @@ impl Node {
             self.insert_child(index + 1, upper);
         }
         result
+    }
+
+    /// Adds a leaf behind all others of this branch.
+    fn push_leaf(&mut self, leaf: Self) {
+        let count = self.children.len();
+        let (_, last) = &mut self.children[count - 1];
+        if last.children.is_empty() {
+            return self.insert_child(count, leaf);
+        }
+
+        let last = Arc::make_mut(last);
+        last.push_leaf(leaf);
+        if let Some(upper) = last.split() {
+            self.insert_child(count, upper);
+        }
     }
 
     /// Adds a child, whose first record becomes its bound.
@@ -501,6 +608,7 @@ impl Node {
         replace(&mut self.block, end..end, &upper.block);
         self.children.extend_from_slice(&upper.children);
         self.locate_bounds();
+        self.numbers = self.filter();
     }
 
     /// Takes the upper half out of a node that is too large.
@@ -522,9 +630,12 @@ impl Node {
         let mut upper = Self {
             block: self.block.split_off(offset),
             children,
+            numbers: NumberFilter::default(),
         };
 
         upper.locate_bounds();
+        upper.numbers = upper.filter();
+        self.numbers = self.filter();
         shrink(&mut self.block);
         self.children.shrink_to_fit();
         upper
@@ -575,6 +686,12 @@ impl Node {
             ));
         }
 
+        if self.numbers != self.filter() {
+            return Err(format!(
+                "the names from {:?} have a wrong filter",
+                low.name()
+            ));
+        }
         if self.children.is_empty() {
             return Ok((pairs.len(), block.len()));
         }
@@ -612,14 +729,14 @@ mod tests {
         Pair::new(name, *number)
     }
 
-    fn pairs(set: &NameSet) -> Vec<Key> {
+    fn pairs(set: &NameSet<4>) -> Vec<Key> {
         set.from(Pair::FIRST)
             .map(|pair| (pair.name().into(), pair.number))
             .collect()
     }
 
     /// Numbers of the nodes and of the levels.
-    fn shape(node: &Node) -> (usize, usize) {
+    fn shape(node: &Node<4>) -> (usize, usize) {
         let below = node.children.iter().map(|(_, child)| shape(child));
         below.fold((1, 1), |(nodes, levels), of_child| {
             (nodes + of_child.0, levels.max(of_child.1 + 1))
@@ -666,6 +783,12 @@ mod tests {
             set.check().unwrap();
             assert_eq!(pairs(&set), Vec::from_iter(model.iter().cloned()));
             assert_eq!(pairs(&frozen), before);
+            for number in [0, 5, 200] {
+                let first = (name(rng.usize(0..names)), number);
+                let found = set.with_number(pair_of(&first));
+                let expected = model.range(first..).filter(|key| key.1 == number);
+                assert!(found.eq(expected.map(|key| &*key.0)));
+            }
             assert!(
                 shape(&set.root).0 <= 1 + 3 * set.bytes / BLOCK_BYTES_MIN,
                 "sparse blocks are merged"

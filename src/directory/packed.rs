@@ -17,12 +17,12 @@
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use serde::Deserialize;
-use serde::ser::{Serialize, SerializeStruct, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::command::Per;
-use super::ids::Revision;
+use super::ids::{ConnectionId, Revision};
 use super::interner::Interner;
+use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
 use super::outcome::Connection;
 use super::remote::{AddressText, Remote};
 
@@ -40,7 +40,7 @@ const CLAIM_DEVICE: u8 = 0b0100_0000;
 const OWN_TEXT: u8 = u8::MAX;
 
 /// [`Connection`] with borrowed texts, and the same serialized form.
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct ConnectionRef<'a> {
     pub(super) user: &'a str,
     pub(super) device: &'a str,
@@ -50,6 +50,18 @@ pub(super) struct ConnectionRef<'a> {
     pub(super) meta: Option<&'a str>,
     meta_version: u32,
     pub(super) claim: Option<Per>,
+}
+
+impl ConnectionRef<'_> {
+    /// Whether the texts are within their limits, on which the pages rely.
+    pub(super) fn is_within_limits(&self) -> bool {
+        let texts = [Some(self.user), self.remote, self.meta];
+        self.device.len() <= NAME_BYTES_MAX
+            && texts
+                .into_iter()
+                .flatten()
+                .all(|text| text.len() <= TEXT_BYTES_MAX)
+    }
 }
 
 impl<'a> From<&'a Connection> for ConnectionRef<'a> {
@@ -207,6 +219,27 @@ impl<'a> PackedConnection<'a> {
         }
     }
 
+    /// Appends the postcard form of an id and this [`Connection`], which does not depend on the
+    /// packing. Serde would take twice as long, for most of the records of a snapshot.
+    pub(super) fn write_with_id(&self, id: ConnectionId, out: &mut Vec<u8>) {
+        put_varint(out, id.epoch);
+        put_varint(out, id.serial);
+
+        put_text(out, self.user);
+        put_text(out, self.device());
+        put_varint(out, self.granted);
+        put_varint(out, self.connected_at_ms);
+        put_optional_text(out, self.remote.print(&mut AddressText::default()));
+        put_optional_text(out, self.meta);
+        put_varint(out, self.meta_version.into());
+
+        match self.claim {
+            None => out.push(0),
+            Some(Per::User) => out.extend([1, 0]),
+            Some(Per::Device) => out.extend([1, 1]),
+        }
+    }
+
     pub(super) fn to_connection(self) -> Connection {
         Connection {
             user: self.user.into(),
@@ -251,22 +284,6 @@ fn put_ip(out: &mut Vec<u8>, ip: IpAddr) {
     match ip {
         IpAddr::V4(ip) => out.extend(ip.octets()),
         IpAddr::V6(ip) => out.extend(ip.octets()),
-    }
-}
-
-/// Serializes like [`Connection`], so that the bytes of a snapshot do not depend on the packing.
-impl Serialize for PackedConnection<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut fields = serializer.serialize_struct("Connection", 8)?;
-        fields.serialize_field("user", self.user)?;
-        fields.serialize_field("device", self.device())?;
-        fields.serialize_field("granted", &self.granted)?;
-        fields.serialize_field("connected_at_ms", &self.connected_at_ms)?;
-        fields.serialize_field("remote", &self.remote.print(&mut AddressText::default()))?;
-        fields.serialize_field("meta", &self.meta)?;
-        fields.serialize_field("meta_version", &self.meta_version)?;
-        fields.serialize_field("claim", &self.claim)?;
-        fields.end()
     }
 }
 
@@ -337,6 +354,13 @@ pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend(text.as_bytes());
 }
 
+fn put_optional_text(out: &mut Vec<u8>, text: Option<&str>) {
+    out.push(text.is_some().into());
+    if let Some(text) = text {
+        put_text(out, text);
+    }
+}
+
 /// Writes seven bits for each byte, the lowest first. The top bit says that more bytes follow.
 #[inline]
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
@@ -363,7 +387,6 @@ fn unzigzag(value: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
 
     const NUMBERS: [u64; 12] = [
         0,
@@ -398,10 +421,14 @@ mod tests {
             PackedConnection::user_bytes(&bytes),
             connection.user.as_bytes()
         );
-        assert_eq!(
-            postcard::to_stdvec(&packed).unwrap(),
-            postcard::to_stdvec(connection).unwrap()
-        );
+
+        let id = ConnectionId {
+            epoch: connection.granted,
+            serial: 300,
+        };
+        let mut written = Vec::new();
+        packed.write_with_id(id, &mut written);
+        assert_eq!(written, postcard::to_stdvec(&(id, connection)).unwrap());
     }
 
     fn usual() -> Connection {
@@ -450,6 +477,8 @@ mod tests {
                                 remote: remote.map(Arc::from),
                                 meta: meta.map(Arc::from),
                                 meta_version,
+                                claim: [None, Some(Per::User), Some(Per::Device)]
+                                    [meta_version as usize % 3],
                                 ..usual()
                             };
                             assert_survives(&connection, TimeBase::of(&usual()), &mut devices);

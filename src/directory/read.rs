@@ -423,7 +423,7 @@ impl Directory {
         self.pages.state_bytes()
             + self.users.state_bytes()
             + self.topics.state_bytes()
-            + self.members.0.state_bytes()
+            + self.members.state_bytes()
             + self.rule_members.state_bytes()
             + sessions as u64 * SESSION_BYTES
             + entries as u64 * ENTRY_BYTES

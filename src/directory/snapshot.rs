@@ -43,7 +43,7 @@ use super::keys::{ApiKey, KeyHash};
 use super::members::records::MemberRecord;
 use super::outcome::{BatchDone, DrainMark, Session};
 use super::ownership::{Contest, ContestEntry};
-use super::packed::{ConnectionRef, PackedConnection};
+use super::packed::ConnectionRef;
 use super::revocations::RevocationEntry;
 use super::rules::index::{AppRules, RuleChange};
 use super::sessions::{BatchWindow, GatewayRecord, SessionState, UnreclaimedSession};
@@ -89,10 +89,17 @@ impl From<SnapshotError> for io::Error {
     }
 }
 
-/// Record of a snapshot. Connections are written from their packed form, and read as
-/// [`ConnectionRef`].
+/// First bytes of the two most frequent records, which bypass the large enum.
+const CONNECTION: u8 = 8;
+const TOPIC: u8 = 11;
+
+/// Stages of these records.
+const CONNECTION_STAGE: u8 = 13;
+const TOPIC_STAGE: u8 = 16;
+
+/// Record of a snapshot.
 #[derive(Serialize, Deserialize)]
-enum Record<'a, C> {
+enum Record<'a> {
     Head {
         revision: Revision,
     },
@@ -127,7 +134,8 @@ enum Record<'a, C> {
     },
     Connection {
         id: ConnectionId,
-        connection: C,
+        #[serde(borrow)]
+        connection: ConnectionRef<'a>,
     },
     Contest {
         user: Arc<str>,
@@ -193,7 +201,7 @@ enum Record<'a, C> {
     Member(#[serde(borrow)] MemberRecord<'a>),
 }
 
-impl<C> Record<'_, C> {
+impl Record<'_> {
     /// Position of the record's kind in a snapshot.
     fn stage(&self) -> u8 {
         match self {
@@ -210,10 +218,10 @@ impl<C> Record<'_, C> {
             Self::App { .. } => 10,
             Self::Session { .. } | Self::Attachment(_) | Self::Batch(_) => 11,
             Self::Ended { .. } => 12,
-            Self::Connection { .. } => 13,
+            Self::Connection { .. } => CONNECTION_STAGE,
             Self::Contest { .. } => 14,
             Self::Involved { .. } => 15,
-            Self::Topic { .. } => 16,
+            Self::Topic { .. } => TOPIC_STAGE,
             Self::Membership { .. } => 17,
             Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => 18,
             Self::Store(_) => 19,
@@ -332,7 +340,7 @@ impl Directory {
     /// Writes the connections, their contests, the topics and the memberships.
     fn write_connections(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
         for (id, connection) in self.pages.iter() {
-            blocks.put(&Record::Connection { id, connection })?;
+            blocks.put_with(CONNECTION, |out| connection.write_with_id(id, out))?;
         }
 
         for (user, contest) in &self.contests {
@@ -348,10 +356,10 @@ impl Directory {
             })?;
         }
 
-        for (topic, epoch) in self.topics.iter() {
-            blocks.put(&Record::Topic { topic, epoch })?;
+        for pair in self.topics.pairs_from("") {
+            blocks.put_with(TOPIC, |out| pair.write(out))?;
         }
-        for (topic, epoch) in self.members.0.iter() {
+        for (topic, epoch) in self.members.pairs.iter() {
             blocks.put(&Record::Membership { topic, epoch })?;
         }
         Ok(())
@@ -448,6 +456,14 @@ fn damaged(what: &'static str) -> io::Error {
     SnapshotError::Damaged(what).into()
 }
 
+/// Takes a value from the start of a block.
+#[inline]
+pub(super) fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, &'static str> {
+    let (value, after) = postcard::take_from_bytes(rest).map_err(|_| "a record can't be read")?;
+    *rest = after;
+    Ok(value)
+}
+
 /// State that is being read.
 #[derive(Default)]
 struct SnapshotLoader {
@@ -461,7 +477,7 @@ struct SnapshotLoader {
 impl SnapshotLoader {
     /// Checks that records come in the order of their stages, so that each state has exactly one
     /// form, and that the format has records of this kind.
-    fn check_stage(&mut self, record: &Record<'_, ConnectionRef<'_>>) -> Result<(), &'static str> {
+    fn check_stage(&mut self, record: &Record<'_>) -> Result<(), &'static str> {
         let stage = record.stage();
         if stage < self.stage || (stage == 0) != (self.records == 0) {
             return Err("records are out of order");
@@ -478,12 +494,22 @@ impl SnapshotLoader {
     fn load_block(&mut self, mut rest: &[u8]) -> Result<(), &'static str> {
         let mut bulk = BulkRecords::default();
         while !rest.is_empty() && !self.is_at_end {
-            let (record, after) =
-                postcard::take_from_bytes(rest).map_err(|_| "a record can't be read")?;
-            rest = after;
-
-            self.check_stage(&record)?;
-            self.load(record, &mut bulk)?;
+            // The first record of each stage takes the long way, which checks the order.
+            match (self.stage, rest) {
+                (CONNECTION_STAGE, [CONNECTION, fields @ ..]) => {
+                    rest = fields;
+                    bulk.connections.push(take(&mut rest)?);
+                }
+                (TOPIC_STAGE, [TOPIC, fields @ ..]) => {
+                    rest = fields;
+                    bulk.topics.push(take(&mut rest)?);
+                }
+                _ => {
+                    let record = take(&mut rest)?;
+                    self.check_stage(&record)?;
+                    self.load(record, &mut bulk)?;
+                }
+            }
             self.records += 1;
         }
         self.bulk.load(&bulk, &mut self.state)?;
@@ -497,7 +523,7 @@ impl SnapshotLoader {
     /// Adds the next record to the state, or to the records that are loaded in bulk.
     fn load<'a>(
         &mut self,
-        record: Record<'a, ConnectionRef<'a>>,
+        record: Record<'a>,
         bulk: &mut BulkRecords<'a>,
     ) -> Result<(), &'static str> {
         let state = &mut self.state;
@@ -630,7 +656,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn load_outbox(&mut self, record: Record<'_, ConnectionRef<'_>>) -> Result<(), &'static str> {
+    fn load_outbox(&mut self, record: Record<'_>) -> Result<(), &'static str> {
         let outboxes = &mut self.state.outboxes;
         let last = outboxes.get_max().map(|(app, _)| Arc::clone(app));
         if let Record::Outbox { app, dropped } = record {
@@ -666,7 +692,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn load_rules(&mut self, record: Record<'_, ConnectionRef<'_>>) -> Result<(), &'static str> {
+    fn load_rules(&mut self, record: Record<'_>) -> Result<(), &'static str> {
         let rules = Arc::make_mut(&mut self.state.rules);
         match record {
             Record::Store(choice) if rules.store().is_none() => {
@@ -758,8 +784,19 @@ impl<'a> BlockWriter<'a> {
         })
     }
 
-    fn put(&mut self, record: &Record<'_, PackedConnection<'_>>) -> io::Result<()> {
+    fn put(&mut self, record: &Record<'_>) -> io::Result<()> {
         postcard::to_io(record, &mut self.block).map_err(io::Error::other)?;
+        self.end_record()
+    }
+
+    /// Adds a record with this first byte, whose fields `write` appends.
+    fn put_with(&mut self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+        self.block.push(kind);
+        write(&mut self.block);
+        self.end_record()
+    }
+
+    fn end_record(&mut self) -> io::Result<()> {
         self.records += 1;
         if self.block.len() >= BLOCK_BYTES {
             self.flush()

@@ -386,12 +386,7 @@ impl Directory {
             self.remove_connection(id);
         }
 
-        let topics: Vec<_> = self
-            .topics
-            .of_session(epoch, None)
-            .take(limit)
-            .map(Arc::from)
-            .collect();
+        let topics = self.topics.first_of_session(epoch, limit);
         for topic in &topics {
             self.move_topic(topic, epoch, Movement::Departure);
         }

@@ -1,5 +1,6 @@
 //! Pairs of topic and session, without the rules of the state machine.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
@@ -20,13 +21,27 @@ pub struct Topic {
 /// Topic and session.
 type Unpacked = (Arc<str>, Epoch);
 
-/// Pairs of topic and session, packed and indexed from both sides. The map knows no sessions: its
+/// Size of the filter of sessions in a leaf. With 35 sessions, 3 % of the others seem to be there.
+const FILTER_WORDS: usize = 4;
+
+/// Summary of the topics of one session.
+#[derive(Debug, Clone, Default)]
+struct SessionTopics {
+    count: u64,
+    /// Name below which the session has no topic.
+    floor: Option<Arc<str>>,
+}
+
+/// Pairs of topic and session, packed in the order of the topics. The map knows no sessions: its
 /// owner hides and removes the pairs of ended ones. Cheap to clone.
+///
+/// The topics of a session are needed only at its end, so a search finds them. An index would
+/// double the memory, and the time of every change.
 #[derive(Debug, Clone, Default)]
 pub struct TopicMap {
-    by_topic: NameSet,
-    /// Topics of each session that has some, all with the number 0.
-    by_session: OrdMap<Epoch, NameSet>,
+    by_topic: NameSet<FILTER_WORDS>,
+    /// Sessions that have topics.
+    by_session: OrdMap<Epoch, SessionTopics>,
     /// Number of distinct topics.
     count: u64,
     /// Number of distinct topics of each app but the default one.
@@ -43,7 +58,7 @@ impl TopicMap {
             return false;
         };
 
-        self.session_mut(epoch).insert(Pair::new(topic, 0));
+        self.count_pairs(epoch, 1);
         self.unpacked.take();
         if self.is_alone(pair, name_use) {
             self.count_topic(topic);
@@ -80,31 +95,46 @@ impl TopicMap {
         let mut start = 0;
         while let Some(first) = pairs.get(start) {
             let length = count_below(&pairs[start..], self.by_topic.from(*first).next());
-            self.count_run(&topics[start..start + length]);
-            self.by_topic.extend(&pairs[start..start + length]);
+            let run = start..start + length;
+            self.count_run(&topics[run.clone()]);
+            self.by_topic.extend(&pairs[run.clone()]);
+            self.count_sessions(&pairs[run]);
             // The run is empty if the map has its first pair.
             start += length.max(1);
         }
-
-        self.extend_sessions(pairs);
         self.unpacked.take();
     }
 
-    fn extend_sessions(&mut self, mut pairs: Vec<Pair<'_>>) {
-        // The sort is stable, so the topics of each session stay in order.
-        pairs.sort_by_key(|pair| pair.number);
+    /// Counts new pairs for their sessions. A small table sums them up first, because most pairs
+    /// belong to a few hundred sessions, and a change of the tree takes ten times as long.
+    fn count_sessions(&mut self, pairs: &[Pair<'_>]) {
+        const SUMS: usize = 1021;
+        let mut sums = vec![(0, 0); pairs.len().min(SUMS)];
 
-        for of_session in pairs.chunk_by_mut(|one, next| one.number == next.number) {
-            let topics = self.session_mut(of_session[0].number);
-            for pair in &mut *of_session {
-                pair.number = 0;
+        for pair in pairs {
+            let slot = pair.number as u32 % sums.len() as u32;
+            let (epoch, count) = &mut sums[slot as usize];
+            if *epoch != pair.number {
+                self.count_pairs(*epoch, std::mem::take(count));
+                *epoch = pair.number;
             }
-            topics.extend(of_session);
+            *count += 1;
+        }
+
+        for (epoch, count) in sums {
+            self.count_pairs(epoch, count);
         }
     }
 
-    fn session_mut(&mut self, epoch: Epoch) -> &mut NameSet {
-        self.by_session.entry(epoch).or_default()
+    /// Counts new pairs of a session.
+    fn count_pairs(&mut self, epoch: Epoch, count: u64) {
+        if count == 0 {
+            return;
+        }
+
+        let of_session = self.by_session.entry(epoch).or_default();
+        of_session.count += count;
+        of_session.floor = None;
     }
 
     /// Counts the new topics among pairs that are about to fill one gap in the order.
@@ -152,8 +182,8 @@ impl TopicMap {
         };
 
         let of_session = &mut self.by_session[&epoch];
-        of_session.remove(Pair::new(topic, 0));
-        if of_session.len() == 0 {
+        of_session.count -= 1;
+        if of_session.count == 0 {
             self.by_session.remove(&epoch);
         }
         self.unpacked.take();
@@ -177,19 +207,34 @@ impl TopicMap {
             .map(|pair| pair.number)
     }
 
-    /// Topics of a session in order, starting after the topic `after`.
+    /// Topics of a session in order, starting after the topic `after`. The search visits the
+    /// leaves of all sessions, up to the last topic that it returns.
     pub fn of_session(
         &self,
         epoch: Epoch,
         after: Option<&Arc<str>>,
     ) -> impl Iterator<Item = &str> + use<'_> {
-        let first = after.map_or(Pair::FIRST, |after| Pair::new(after, 1));
-        self.by_session
-            .get(&epoch)
-            .map(|topics| topics.from(first))
-            .into_iter()
-            .flatten()
-            .map(|pair| pair.name())
+        let after = after.cloned();
+        let search = self.by_session.get(&epoch).map(|of_session| {
+            let first = after.as_deref().max(of_session.floor.as_deref());
+            let first = Pair::new(first.unwrap_or_default(), epoch);
+            self.by_topic
+                .with_number(first)
+                .take(of_session.count as usize)
+        });
+
+        let topics = search.into_iter().flatten();
+        topics.skip_while(move |topic| Some(*topic) == after.as_deref())
+    }
+
+    /// First `limit` topics of a session. The next search begins at these, so a caller that removes
+    /// one slice after the other passes each leaf twice at most.
+    pub fn first_of_session(&mut self, epoch: Epoch, limit: usize) -> Vec<Arc<str>> {
+        let slice = Vec::from_iter(self.of_session(epoch, None).take(limit).map(Arc::from));
+        if let Some(first) = slice.first() {
+            self.by_session[&epoch].floor = Some(Arc::clone(first));
+        }
+        slice
     }
 
     /// Topics in order from `first` on, each with the sessions that `is_shown` accepts. Topics
@@ -217,9 +262,13 @@ impl TopicMap {
 
     /// Pairs ordered by topic and then by session, starting with this topic.
     pub(super) fn from(&self, topic: &str) -> impl Iterator<Item = (&str, Epoch)> + use<'_> {
-        self.by_topic
-            .from(Pair::new(topic, 0))
+        self.pairs_from(topic)
             .map(|pair| (pair.name(), pair.number))
+    }
+
+    /// Like [`Self::from`], without the check that the names are text.
+    pub(super) fn pairs_from(&self, topic: &str) -> impl Iterator<Item = Pair<'_>> + use<'_> {
+        self.by_topic.from(Pair::new(topic, 0))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Epoch)> {
@@ -244,7 +293,12 @@ impl TopicMap {
     pub(super) fn counts_by_session(&self) -> impl Iterator<Item = (Epoch, u64)> {
         self.by_session
             .iter()
-            .map(|(epoch, topics)| (*epoch, topics.len() as u64))
+            .map(|(epoch, topics)| (*epoch, topics.count))
+    }
+
+    /// Number of topics of a session.
+    pub(super) fn count_in(&self, epoch: Epoch) -> u64 {
+        self.by_session.get(&epoch).map_or(0, |topics| topics.count)
     }
 
     /// Last pair in the order of topics.
@@ -267,18 +321,11 @@ impl TopicMap {
 
     /// Estimated memory, in bytes.
     pub(super) fn state_bytes(&self) -> u64 {
-        self.by_session
-            .values()
-            .chain([&self.by_topic])
-            .map(NameSet::state_bytes)
-            .sum::<usize>() as u64
+        self.by_topic.state_bytes() as u64
     }
 
-    /// Checks that both indexes and the count agree.
+    /// Checks that the pairs and the counts agree.
     pub(super) fn check(&self) -> Result<(), String> {
-        for names in self.by_session.values() {
-            names.check()?;
-        }
         self.by_topic.check()?;
 
         let topics = self.grouped("", |_| true).count();
@@ -289,20 +336,24 @@ impl TopicMap {
             ));
         }
 
-        let of_session = |epoch| {
-            self.of_session(epoch, None)
-                .map(move |topic| (topic, epoch))
-        };
-        let mut mirrored: Vec<_> = self.epochs().flat_map(of_session).collect();
-        mirrored.sort_unstable();
-        if mirrored.iter().copied().eq(self.iter()) {
-            return Ok(());
+        let mut counts = BTreeMap::new();
+        for (topic, epoch) in self.iter() {
+            *counts.entry(epoch).or_default() += 1;
+
+            let floor = self
+                .by_session
+                .get(&epoch)
+                .and_then(|of| of.floor.as_deref());
+            if Some(topic) < floor {
+                return Err(format!("the search of session {epoch} would miss {topic}"));
+            }
         }
-        Err(format!(
-            "topics and sessions differ: {} and {} pairs",
-            self.by_topic.len(),
-            mirrored.len()
-        ))
+
+        if counts.into_iter().eq(self.counts_by_session()) {
+            Ok(())
+        } else {
+            Err("the topics of a session differ from their count".to_owned())
+        }
     }
 }
 
@@ -358,12 +409,53 @@ mod tests {
                 }
             }
 
+            for epoch in [0, 200, 7] {
+                let of_session = model.iter().filter(|pair| pair.1 == epoch);
+                let expected = Vec::from_iter(of_session.map(|pair| Arc::clone(&pair.0)));
+                let (first, rest) = expected.split_at(expected.len().min(3));
+                assert_eq!(map.first_of_session(epoch, 3), first);
+                let found = map.of_session(epoch, first.last());
+                assert!(found.eq(rest.iter().map(|topic| &**topic)));
+            }
+
             map.check().unwrap();
             assert!(map.unpacked().iter().eq(&model));
             let of_app = map
                 .grouped("", |_| true)
                 .filter(|of| app_of(&of.topic).is_some());
             assert_eq!(map.count_of(Some("shop")), of_app.count() as u64);
+        }
+    }
+
+    #[test]
+    fn slices_free_each_of_many_sessions_in_the_order_of_the_names() {
+        let names = Vec::from_iter((0..20_000).map(|n| format!("room:{n:05}")));
+        let epoch_of = |n: u64| if n.is_multiple_of(3) { 1 } else { n % 2500 };
+        let pairs = Vec::from_iter(
+            names
+                .iter()
+                .zip(0..)
+                .map(|(name, n)| (&**name, epoch_of(n))),
+        );
+        let mut map = TopicMap::default();
+        assert!(map.append(&pairs));
+        map.check().unwrap();
+
+        for epoch in [2499, 1, 0] {
+            let mut freed = Vec::new();
+            while let slice @ [_, ..] = &map.first_of_session(epoch, 500)[..] {
+                assert!(slice.iter().all(|topic| map.remove(topic, epoch)));
+                freed.extend_from_slice(slice);
+            }
+
+            let expected = pairs.iter().filter(|pair| pair.1 == epoch);
+            assert!(
+                freed
+                    .iter()
+                    .map(|name| &**name)
+                    .eq(expected.map(|pair| pair.0))
+            );
+            map.check().unwrap();
         }
     }
 

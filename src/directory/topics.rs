@@ -26,7 +26,7 @@ impl Directory {
             .grouped(first, |epoch| self.sessions.contains_key(&epoch));
 
         self.members
-            .0
+            .pairs
             .grouped(first, |_| true)
             .chain(topics)
             .skip_while(move |of| Some(&of.topic) == after)

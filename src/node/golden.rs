@@ -32,6 +32,7 @@ use crate::log::replicated::{decode_entry, encode_entry};
 
 mod later;
 mod members;
+mod pages;
 mod segments;
 mod tagged;
 

@@ -13,11 +13,13 @@ use crate::changes::hub::{Retention, WatchHub};
 use crate::changes::interests::Interest;
 use crate::changes::segment::Segment;
 use crate::feed::{Feeds, history};
+use crate::links::watch::load::Load;
 use crate::links::watch::{lookups, snapshot};
 use switchboard_api::{Feed, FeedError, FeedRequest, History};
 use switchboard_directory::{Applied, Directory, Entry, Revision};
 use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::pages::{PackedPage, PageRequest};
 use switchboard_wire::peer::WatchFrame;
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 
@@ -31,8 +33,8 @@ pub struct LoneNode {
     feeds: Arc<Feeds>,
 }
 
-/// Filter of a watch at a [`LoneNode`].
-pub struct LoneFilter(Interest);
+/// Filter and load of a watch at a [`LoneNode`].
+pub struct LoneFilter(Interest, Load);
 
 impl LoneNode {
     pub fn new(retain_events: usize) -> Self {
@@ -153,7 +155,10 @@ impl LoneNode {
 
     /// Creates the filter of a new watch.
     pub fn filter(&self, asks_for_topics: bool) -> LoneFilter {
-        LoneFilter(Interest::new(&self.hub.interests, asks_for_topics))
+        LoneFilter(
+            Interest::new(&self.hub.interests, asks_for_topics),
+            Load::default(),
+        )
     }
 
     /// Watch frames with the changes after `cursor`, for at most `limit` retained revisions, and a
@@ -236,7 +241,7 @@ impl LoneNode {
     /// Carries out a request of a watcher, with pages of `page` connections or topics.
     pub fn take(
         &self,
-        LoneFilter(interest): &mut LoneFilter,
+        LoneFilter(interest, _): &mut LoneFilter,
         request: WatchRequest,
         page: usize,
     ) -> Vec<WatchAnswer> {
@@ -268,6 +273,17 @@ impl LoneNode {
             WatchRequest::Filter(gateway) => interest.filter(gateway),
         }
         Vec::new()
+    }
+
+    /// Pages of about `bytes` bytes that answer a request.
+    pub fn pages(
+        &self,
+        LoneFilter(_, load): &mut LoneFilter,
+        request: PageRequest,
+        bytes: usize,
+    ) -> Vec<PackedPage> {
+        load.grant(request);
+        std::iter::from_fn(|| load.next_page(&self.directory, bytes)).collect()
     }
 
     #[cfg(test)]

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::Directory;
 use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
+use switchboard_wire::pages::{NodeFrame, PackedPage, WatcherFrame, WithPages};
 use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
 use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
@@ -44,6 +45,8 @@ pub enum WatchItem {
     Frame(WatchFrame),
     /// Answer to a request.
     Answer(WatchAnswer),
+    /// Page of a load.
+    Page(PackedPage),
 }
 
 /// Sender of stamps from the watcher's clock, which the node echoes, and of other requests.
@@ -54,7 +57,7 @@ pub struct Stamper(Queue);
 enum Queue {
     /// To a node of an earlier release.
     Stamps(mpsc::Sender<Encoded<Stamp>>),
-    Requests(mpsc::Sender<Encoded<WatchRequest>>),
+    Requests(mpsc::Sender<Encoded<WatcherFrame>>),
 }
 
 impl Stamper {
@@ -72,17 +75,24 @@ impl Stamper {
     /// Sends a request, unless too many are waiting. Returns whether it is done with. A node of an
     /// earlier release gets only stamps.
     pub fn try_request(&self, request: &WatchRequest) -> bool {
-        match (&self.0, request) {
+        self.try_frame(&WithPages::Other(request.clone()))
+    }
+
+    /// Like [`Self::try_request`], for any frame of a watcher.
+    #[doc(hidden)]
+    pub fn try_frame(&self, frame: &WatcherFrame) -> bool {
+        match (&self.0, frame) {
             (Queue::Requests(to), _) => {
                 let Ok(slot) = to.try_reserve() else {
                     return false;
                 };
-                slot.send(framed::encode(request));
+                slot.send(framed::encode(frame));
                 true
             }
-            (Queue::Stamps(to), WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)) => {
-                to.try_send(framed::encode(&Stamp(*stamp))).is_ok()
-            }
+            (
+                Queue::Stamps(to),
+                WithPages::Other(WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)),
+            ) => to.try_send(framed::encode(&Stamp(*stamp))).is_ok(),
             (Queue::Stamps(_), _) => true,
         }
     }
@@ -194,7 +204,7 @@ impl WatchStream {
                     .reader
                     .expect()
                     .await
-                    .map(|EarlierWatchMessage(message)| message),
+                    .map(|EarlierWatchMessage(message)| WithPages::Other(message)),
             };
             if let Err(error) = &read {
                 self.directory.trouble().note(&self.node, error.into());
@@ -217,7 +227,7 @@ impl WatchStream {
                 _ => self
                     .reader
                     .buffered()?
-                    .map(|EarlierWatchMessage(message)| message),
+                    .map(|EarlierWatchMessage(message)| WithPages::Other(message)),
             };
             let Some(message) = message else {
                 return Ok(None);
@@ -230,14 +240,18 @@ impl WatchStream {
 
     /// Returns a frame for the watcher. Reports of leaders, revocations, keys, apps and rules go to
     /// the client instead.
-    fn take(&mut self, message: WatchMessage) -> Option<WatchItem> {
+    fn take(&mut self, frame: NodeFrame) -> Option<WatchItem> {
         // The first frame of another kind ends the list of all revocations.
-        if let WatchMessage::Revocations(revocations) = &message {
+        if let WithPages::Other(WatchMessage::Revocations(revocations)) = &frame {
             self.lists_revocations |= revocations.anew;
         } else if std::mem::take(&mut self.lists_revocations) {
             self.directory.revoked().end_list();
         }
 
+        let message = match frame {
+            WithPages::Other(message) => message,
+            WithPages::Page(page) => return Some(WatchItem::Page(page)),
+        };
         match message {
             WatchMessage::Directory(frame) => return Some(WatchItem::Frame(frame)),
             WatchMessage::Answer(answer) => return Some(WatchItem::Answer(answer)),

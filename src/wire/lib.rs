@@ -56,6 +56,9 @@ mod message_id;
 #[doc(hidden)]
 pub mod open_batch;
 #[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod pages;
+#[cfg(feature = "directory")]
 pub mod peer;
 mod raw_value;
 mod receipt;

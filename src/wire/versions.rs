@@ -91,3 +91,6 @@ pub const SEGMENTS: u8 = 16;
 
 /// First version in which a gateway continues its open batches for other processes.
 pub const OPEN_BATCHES: u8 = 16;
+
+/// First version in which a node sends packed pages, and several for one request.
+pub const PACKED_PAGES: u8 = 16;

@@ -7,8 +7,9 @@ use switchboard_directory::{Members, Revision, scope};
 use switchboard_gateway::LoneReplica;
 use switchboard_node::LoneFilter;
 use switchboard_peer::WatchItem;
+use switchboard_wire::pages::WithPages;
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
-use switchboard_wire::versions::{TOPIC_REQUESTS, WATCH_REQUESTS};
+use switchboard_wire::versions::{PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
 
 use super::log::{APP, CHANNELS, RandomLog, USERS};
 use super::{Coverage, LaggingNode};
@@ -160,12 +161,23 @@ impl ReplicaRun {
         let Some(request) = self.replica.next_request() else {
             return false;
         };
-        for answer in node
-            .node
-            .take(&mut watch.filter, request, log.rng.usize(1..4))
-        {
+        let items: Vec<_> = match request {
+            WithPages::Other(request) => {
+                let answers = node
+                    .node
+                    .take(&mut watch.filter, request, log.rng.usize(1..4));
+                answers.into_iter().map(WatchItem::Answer).collect()
+            }
+            WithPages::Page(request) => {
+                let pages = node
+                    .node
+                    .pages(&mut watch.filter, request, log.rng.usize(1..40));
+                pages.into_iter().map(WatchItem::Page).collect()
+            }
+        };
+        for item in items {
             while watch.cursor < applied && watch.send_changes(node, 4, seen) {}
-            watch.sent.push_back(WatchItem::Answer(answer));
+            watch.sent.push_back(item);
         }
         true
     }
@@ -174,7 +186,9 @@ impl ReplicaRun {
         let earlier = [WATCH_REQUESTS - 1, TOPIC_REQUESTS - 1]
             .get(log.rng.usize(0..16))
             .copied();
-        let (node, version) = (log.rng.usize(0..2), earlier.unwrap_or(TOPIC_REQUESTS));
+        let later = [TOPIC_REQUESTS, PACKED_PAGES, PACKED_PAGES][log.rng.usize(0..3)];
+        let version = earlier.unwrap_or(later);
+        let node = log.rng.usize(0..2);
         let of = &nodes[node];
         let (cursor, frames) = match self.replica.begin() {
             WatchFrom::After(revision) => (revision, Vec::new()),

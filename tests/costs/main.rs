@@ -24,8 +24,9 @@ use switchboard::net::Listener;
 use switchboard::node::{self, LoneFilter, LoneNode, Node};
 use switchboard_peer::WatchItem;
 use switchboard_test_support::patience;
+use switchboard_wire::pages::{PageRequest, WithPages};
 use switchboard_wire::peer::WatchFrame;
-use switchboard_wire::versions::TOPIC_REQUESTS;
+use switchboard_wire::versions::PACKED_PAGES;
 use switchboard_wire::watch::WatchRequest;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -96,7 +97,7 @@ fn entries() -> Vec<Entry> {
 /// Gives a replica the snapshot of a new watch, and returns the filter of that watch.
 fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
     replica.begin();
-    assert!(replica.open(TOPIC_REQUESTS, "gw-2"));
+    assert!(replica.open(PACKED_PAGES, "gw-2"));
     node.snapshot(false, false)
         .into_iter()
         .for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
@@ -106,9 +107,20 @@ fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
 /// Answers the requests of a replica until it has none.
 fn answer_all(node: &LoneNode, filter: &mut LoneFilter, replica: &mut LoneReplica) {
     while let Some(request) = replica.next_request() {
-        let answers = node.take(filter, request, usize::MAX);
-        for answer in answers {
-            assert!(replica.take(WatchItem::Answer(answer)));
+        match request {
+            WithPages::Other(request) => {
+                for answer in node.take(filter, request, usize::MAX) {
+                    assert!(replica.take(WatchItem::Answer(answer)));
+                }
+            }
+            WithPages::Page(request) => {
+                // One page at a time, as a node sends them.
+                for start in (0..request.pages).map(|n| request.start.clone().filter(|_| n == 0)) {
+                    for page in node.pages(filter, PageRequest { start, pages: 1 }, 64 << 10) {
+                        assert!(replica.take(WatchItem::Page(page)));
+                    }
+                }
+            }
         }
     }
 }
@@ -163,6 +175,12 @@ async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
         answer_all(&nodes[0], &mut filter, &mut replica);
     });
     assert_eq!(replica.held(), (CONNECTIONS, CONNECTIONS as usize));
+    check(
+        "allocations of a copy, in node and gateway",
+        loaded.count_total,
+        CONNECTIONS,
+        1.0,
+    );
     check("bytes in a replica", kept_bytes(loaded), CONNECTIONS, 60.0);
     check(
         "bytes in a replica at the peak of its load",

@@ -62,7 +62,7 @@ async fn a_topic_takes_few_bytes_in_a_node_and_in_a_full_replica() {
         "bytes of a topic in the state",
         kept_bytes(measure(|| fill(&mut node, &entries))),
         TOPICS,
-        72.0,
+        38.0,
     );
     let mut filter = begin_watch(&node, &mut replica);
     let loaded = measure(|| answer_all(&node, &mut filter, &mut replica));
@@ -73,7 +73,7 @@ async fn a_topic_takes_few_bytes_in_a_node_and_in_a_full_replica() {
         "bytes of a topic in a full replica",
         kept_bytes(loaded),
         TOPICS,
-        72.0,
+        38.0,
     );
 }
 

@@ -234,14 +234,11 @@ impl Directory {
         };
         let was_occupied = app_with_webhooks.is_some() && is_occupied(self);
 
-        let pairs = if member.is_some() {
-            &mut self.members.0
-        } else {
-            &mut self.topics
-        };
-        let is_change = match movement {
-            Movement::Arrival => pairs.insert(topic, epoch),
-            Movement::Departure | Movement::Expiry => pairs.remove(topic, epoch),
+        let is_change = match (movement, member) {
+            (Movement::Arrival, Some(_)) => self.members.insert(topic, epoch),
+            (Movement::Arrival, None) => self.topics.insert(topic, epoch),
+            (Movement::Departure | Movement::Expiry, Some(_)) => self.members.remove(topic, epoch),
+            (Movement::Departure | Movement::Expiry, None) => self.topics.remove(topic, epoch),
         };
 
         if let Some(app) = app_with_webhooks

@@ -1,5 +1,7 @@
 //! Lists of the members of rules, and the sessions whose members a list may lack.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::ids::{Epoch, Revision};
@@ -47,9 +49,11 @@ impl Directory {
         let rules = self.member_rules.covering(app.unwrap_or_default(), topic);
         let since = rules.map(|rule| rule.since).min().unwrap_or(0);
         let subscribed = Vec::from_iter(self.topics.sessions(stored_topic));
+        let adapters = LazyCell::new(|| self.adapters(app));
 
         self.unreported(app, since, |epoch, alive| {
-            subscribed.binary_search(&epoch).is_ok() || self.may_have_rooms(epoch, alive)
+            let is_server = alive.session.attachment.is_some() && alive.connections > 0;
+            subscribed.binary_search(&epoch).is_ok() || (is_server && adapters.contains(&epoch))
         })
     }
 
@@ -80,15 +84,14 @@ impl Directory {
         of_app.map_or(0, |of_app| of_app.version)
     }
 
-    /// Whether a session is that of an adapter with clients. Its rooms need not be topics.
-    fn may_have_rooms(&self, epoch: Epoch, alive: &SessionState) -> bool {
-        let Some(attachment) = &alive.session.attachment else {
-            return false;
-        };
-
-        let prefix = scope::stored(attachment.app.as_deref(), ADAPTER_PREFIX);
-        let next = self.topics.of_session(epoch, Some(&prefix)).next();
-        alive.connections > 0 && next.is_some_and(|topic| topic.starts_with(&*prefix))
+    /// Sessions of the adapters of an app. Their rooms need not be topics.
+    fn adapters(&self, app: Option<&str>) -> BTreeSet<Epoch> {
+        let prefix = scope::stored(app, ADAPTER_PREFIX);
+        self.topics
+            .from(&prefix)
+            .take_while(|(topic, _)| topic.starts_with(&*prefix))
+            .map(|(_, epoch)| epoch)
+            .collect()
     }
 
     fn unreported(

@@ -276,6 +276,6 @@ impl Directory {
 
         self.check_member_rules()?;
         self.rule_members.check()?;
-        self.members.0.check()
+        self.members.check()
     }
 }

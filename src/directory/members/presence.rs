@@ -7,9 +7,12 @@
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
+
 use crate::apps::Movement;
 use crate::ids::Epoch;
 use crate::limits::OP_TOPICS_MAX;
+use crate::name_set::{NameSet, Pair};
 use crate::outcome::Event;
 use crate::scope::Membership;
 use crate::state::Directory;
@@ -17,22 +20,65 @@ use crate::topic_map::{Topic, TopicMap};
 
 /// Memberships with their sessions, live or ended. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Members(pub(crate) TopicMap);
+pub struct Members {
+    pub(crate) pairs: TopicMap,
+    /// Topics of each session that has some, all with the number 0. The leader looks the apps of
+    /// all ended sessions up after each departure, which is too often for a search in `pairs`.
+    by_session: OrdMap<Epoch, NameSet>,
+}
 
 impl Members {
     /// Adds the topic of a membership to a session. Returns whether the session lacked it.
     pub fn insert(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        self.0.insert(topic, epoch)
+        let is_new = self.pairs.insert(topic, epoch);
+        if is_new {
+            self.session_mut(epoch).insert(Pair::new(topic, 0));
+        }
+        is_new
     }
 
     /// Adds memberships like [`TopicMap::extend`]. Returns whether any of them is new.
     pub fn extend(&mut self, topics: &[(&str, Epoch)]) -> bool {
-        self.0.extend(topics)
+        self.extend_sessions(topics);
+        self.pairs.extend(topics)
+    }
+
+    /// Adds memberships like [`TopicMap::append`].
+    pub(crate) fn append(&mut self, topics: &[(&str, Epoch)]) -> bool {
+        let is_in_order = self.pairs.append(topics);
+        if is_in_order {
+            self.extend_sessions(topics);
+        }
+        is_in_order
+    }
+
+    fn extend_sessions(&mut self, topics: &[(&str, Epoch)]) {
+        let mut mirrored = Vec::from_iter(topics.iter().map(|(topic, epoch)| (*epoch, *topic)));
+        mirrored.sort_unstable();
+        mirrored.dedup();
+
+        for of_session in mirrored.chunk_by(|one, next| one.0 == next.0) {
+            let names = Vec::from_iter(of_session.iter().map(|(_, topic)| Pair::new(topic, 0)));
+            self.session_mut(of_session[0].0).extend(&names);
+        }
+    }
+
+    fn session_mut(&mut self, epoch: Epoch) -> &mut NameSet {
+        self.by_session.entry(epoch).or_default()
     }
 
     /// Removes the topic of a membership from a session. Returns whether the session had it.
     pub fn remove(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        self.0.remove(topic, epoch)
+        if !self.pairs.remove(topic, epoch) {
+            return false;
+        }
+
+        let of_session = self.session_mut(epoch);
+        of_session.remove(Pair::new(topic, 0));
+        if of_session.len() == 0 {
+            self.by_session.remove(&epoch);
+        }
+        true
     }
 
     /// Whether the user is a member of the channel, with any `info`.
@@ -54,7 +100,7 @@ impl Members {
 
     /// All pairs of topic and session, ordered by topic. The first call after a change copies them.
     pub fn pairs(&self) -> impl Iterator<Item = &(Arc<str>, Epoch)> {
-        self.0.unpacked().iter()
+        self.pairs.unpacked().iter()
     }
 
     /// Topics of the memberships in a channel, each with its sessions.
@@ -64,14 +110,14 @@ impl Members {
         channel: &str,
     ) -> impl Iterator<Item = Topic> + use<'_> {
         let prefix = Membership::prefix(&[app, channel]);
-        self.0
+        self.pairs
             .grouped(&prefix, |_| true)
             .take_while(move |of| of.topic.starts_with(&prefix))
     }
 
     fn with_prefix(&self, prefix: String) -> impl Iterator<Item = Membership<'_>> {
         let pairs = self
-            .0
+            .pairs
             .from(&prefix)
             .take_while(move |(topic, _)| topic.starts_with(&prefix));
         pairs.filter_map(|(topic, _)| Membership::of(topic))
@@ -79,26 +125,54 @@ impl Members {
 
     /// Topics of the memberships that a session has in an app.
     fn of_session(&self, epoch: Epoch, app: &str, limit: usize) -> Vec<Arc<str>> {
-        let prefix: Arc<str> = Membership::prefix(&[app]).into();
+        let prefix = Membership::prefix(&[app]);
         let topics = self
-            .0
-            .of_session(epoch, Some(&prefix))
-            .take_while(|topic| topic.starts_with(&*prefix));
+            .of_session_from(epoch, &prefix)
+            .take_while(|topic| topic.starts_with(&prefix));
         topics.take(limit).map(Arc::from).collect()
+    }
+
+    /// Topics of the memberships of a session in order, from this name on.
+    fn of_session_from(&self, epoch: Epoch, first: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let topics = self.by_session.get(&epoch);
+        let later = topics.map(|topics| topics.from(Pair::new(first, 0)));
+        later.into_iter().flatten().map(Pair::name)
     }
 
     /// Apps in which a session has memberships.
     fn apps_of(&self, epoch: Epoch) -> impl Iterator<Item = Arc<str>> {
-        let first_after = move |after: Option<&Arc<str>>| {
-            let topic = self.0.of_session(epoch, after).next()?;
+        let first_from = move |first: &str| {
+            let topic = self.of_session_from(epoch, first).next()?;
             Some(Arc::<str>::from(Membership::of(topic)?.app))
         };
 
         // A space sorts behind the separator, and before every character of an id.
-        let behind = |app: &str| Arc::from(format!("{}{app} ", Membership::prefix(&[])));
-        std::iter::successors(first_after(None), move |app| {
-            first_after(Some(&behind(app)))
-        })
+        let behind = |app: &str| format!("{}{app} ", Membership::prefix(&[]));
+        std::iter::successors(first_from(""), move |app| first_from(&behind(app)))
+    }
+
+    /// Estimated memory, in bytes.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        let by_session: usize = self.by_session.values().map(NameSet::state_bytes).sum();
+        self.pairs.state_bytes() + by_session as u64
+    }
+
+    /// Checks that both indexes agree.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        self.pairs.check()?;
+
+        let mut mirrored = Vec::new();
+        for (epoch, topics) in &self.by_session {
+            topics.check()?;
+            mirrored.extend(topics.from(Pair::FIRST).map(|pair| (pair.name(), *epoch)));
+        }
+        mirrored.sort_unstable();
+
+        if mirrored.into_iter().eq(self.pairs.iter()) {
+            Ok(())
+        } else {
+            Err("the memberships differ from those of the sessions".to_owned())
+        }
     }
 }
 
@@ -112,7 +186,7 @@ impl Directory {
     pub fn absent_members(&self) -> impl Iterator<Item = (Epoch, Arc<str>)> {
         let ended = self
             .members
-            .0
+            .pairs
             .epochs()
             .filter(|epoch| !self.sessions.contains_key(epoch));
         ended.flat_map(|epoch| self.members.apps_of(epoch).map(move |app| (epoch, app)))

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::check_ascending;
 use crate::ids::{ConnectionId, Epoch};
-use crate::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
 use crate::members::records::MemberRecord;
 use crate::packed::ConnectionRef;
 use crate::page::runs;
@@ -47,7 +46,7 @@ impl BulkLoader {
         for (topic, _) in &records.memberships {
             Membership::of(topic).ok_or("a membership can't be read")?;
         }
-        if !state.topics.append(&records.topics) || !state.members.0.append(&records.memberships) {
+        if !state.topics.append(&records.topics) || !state.members.append(&records.memberships) {
             return Err("records are out of order");
         }
         state.load_members(&records.members)
@@ -62,7 +61,7 @@ impl BulkLoader {
             check_ascending(self.last_id.as_ref(), id)?;
             self.last_id = Some(*id);
 
-            if !state.is_user(connection.user) || !is_within_limits(connection) {
+            if !state.is_user(connection.user) || !connection.is_within_limits() {
                 return Err("a text of a connection exceeds its limit");
             }
         }
@@ -84,7 +83,7 @@ impl BulkLoader {
             return Err("a topic has no session");
         }
 
-        for (epoch, count) in [&state.topics, &state.members.0]
+        for (epoch, count) in [&state.topics, &state.members.pairs]
             .into_iter()
             .flat_map(TopicMap::counts_by_session)
         {
@@ -123,19 +122,4 @@ fn count_connections(
     alive.exclusive += claims.count() as u64;
     state.live += count;
     Ok(())
-}
-
-/// Whether the texts are within their limits, on which the pages rely.
-fn is_within_limits(connection: &ConnectionRef<'_>) -> bool {
-    let ConnectionRef {
-        device,
-        remote,
-        meta,
-        ..
-    } = connection;
-    device.len() <= NAME_BYTES_MAX
-        && [remote, meta]
-            .into_iter()
-            .flatten()
-            .all(|text| text.len() <= TEXT_BYTES_MAX)
 }

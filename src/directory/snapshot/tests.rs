@@ -200,7 +200,7 @@ fn the_counts_of_apps_are_derived_across_blocks() {
     }
     read.users.check(&read.pages).unwrap();
     read.topics.check().unwrap();
-    read.members.0.check().unwrap();
+    read.members.check().unwrap();
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Follower of a watch, without I/O: applies frames and answers, and makes requests.
 //!
-//! A copy begins with the sessions. A full replica then loads topics and connections page by page.
+//! A copy begins with the sessions. A full replica then loads connections and topics page by page.
 //! Each page stands at its revision among the changes, so the copy keeps up with the directory
 //! however long the load takes, and a new watch goes on where the last one ended. A node of an
 //! earlier release sends all topics with the sessions instead, also to a partial replica.
@@ -9,17 +9,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_directory::copy::{self, ConnectionList, InvalidPage};
 use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Need};
 use switchboard_runtime::limit::Limit;
+use switchboard_wire::pages::{LoadPosition, PackedPage, PageKind, WatcherFrame, WithPages};
 use switchboard_wire::peer::{FoundUser, FoundUsers, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{TOPIC_REQUESTS, WATCH_REQUESTS};
+use switchboard_wire::versions::{PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{TopicList, WatchAnswer, WatchRequest};
 
 use super::lookups::{FoundTopics, LOOKUP_NAMES_MAX, Lookup};
+use super::page_window::PageWindow;
 use super::requests::in_requests;
 use super::store::Writer;
+use super::topics::pairs_of;
 use super::{MemberChange, Replica};
 
 /// Maximum stamps in flight that readers wait for. Further readers share the next one.
@@ -39,6 +43,8 @@ pub(super) enum WatchEnd {
         "this node and the last one send topics in different ways; starting again with a snapshot"
     )]
     OtherTopics,
+    #[error(transparent)]
+    InvalidPage(#[from] InvalidPage),
     #[error("{0}")]
     Node(String),
 }
@@ -68,13 +74,29 @@ pub(super) struct WatchFollower {
     /// Version of the protocol in the current watch.
     version: u8,
     /// Requests that wait to be sent.
-    pub(super) outgoing: VecDeque<WatchRequest>,
+    pub(super) outgoing: Outgoing,
+    /// Load of a full replica, from a node with packed pages.
+    pages: Option<PageWindow>,
     /// Stamps and lookups without an answer, in order.
     stamps: VecDeque<u64>,
     lookups: VecDeque<Lookup>,
     /// Parts of the answer to the oldest lookup so far.
     found: TopicList,
     on_news: Option<OnNews>,
+}
+
+/// Queue of the frames for the node.
+#[derive(Debug, Default)]
+pub(super) struct Outgoing(pub(super) VecDeque<WatcherFrame>);
+
+impl Outgoing {
+    fn push_back(&mut self, request: WatchRequest) {
+        self.0.push_back(WithPages::Other(request));
+    }
+
+    fn extend(&mut self, requests: impl IntoIterator<Item = WatchRequest>) {
+        self.0.extend(requests.into_iter().map(WithPages::Other));
+    }
 }
 
 #[derive(Debug)]
@@ -91,7 +113,8 @@ impl WatchFollower {
             aside: None,
             snapshot: Some(WatchFrom::Sessions),
             version: 0,
-            outgoing: VecDeque::new(),
+            outgoing: Outgoing::default(),
+            pages: None,
             stamps: VecDeque::new(),
             lookups: VecDeque::new(),
             found: Vec::new(),
@@ -112,7 +135,8 @@ impl WatchFollower {
 
     /// Position at which the next watch begins.
     pub(super) fn begin(&mut self) -> WatchFrom {
-        self.outgoing.clear();
+        self.outgoing.0.clear();
+        self.pages = None;
         self.stamps.clear();
         self.found.clear();
         // The next node gets the lookups that the last one has not answered.
@@ -146,6 +170,9 @@ impl WatchFollower {
                 self.writer().held().cloned().collect()
             };
             self.outgoing.extend(in_requests(&held, WatchRequest::Keep));
+        } else if needs_pages && version >= PACKED_PAGES {
+            // The topics follow from their start.
+            self.pages = Some(PageWindow::new(LoadPosition::Connections(after)));
         } else if needs_pages && version >= WATCH_REQUESTS {
             self.outgoing.push_back(WatchRequest::Load(after));
         } else if needs_pages {
@@ -176,6 +203,9 @@ impl WatchFollower {
         };
 
         match (has_all, asks) {
+            (false, true) if is_full && self.version >= PACKED_PAGES => {
+                self.pages = Some(PageWindow::new(LoadPosition::Topics(after)));
+            }
             (false, true) if is_full => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
             (true, true) if is_full => {}
             (true, false) | (false, true) => {}
@@ -219,6 +249,12 @@ impl WatchFollower {
     /// Takes over the requests of the rest of the gateway.
     pub(super) fn collect(&mut self) {
         self.outgoing.extend(self.replica.requests.take());
+
+        if let Some(window) = &mut self.pages
+            && let Some(request) = window.fill(Duration::from_nanos(self.replica.now()))
+        {
+            self.outgoing.0.push_back(WithPages::Page(request));
+        }
 
         if self.snapshot.is_none() {
             let pins = self.replica.requests.take_new_topic_pins().into_iter();
@@ -265,6 +301,7 @@ impl WatchFollower {
     pub(super) fn take(&mut self, item: WatchItem) -> Result<(), WatchEnd> {
         match item {
             WatchItem::Frame(frame) => return self.take_frame(frame),
+            WatchItem::Page(page) => return self.take_page(&page),
             WatchItem::Answer(WatchAnswer::Page {
                 revision,
                 connections,
@@ -272,7 +309,7 @@ impl WatchFollower {
             }) => {
                 let writer = self.writer();
                 writer.advance(revision);
-                writer.load_connections(&connections);
+                writer.load_connections(&connections[..].into());
 
                 let after = writer.loaded_to;
                 if more {
@@ -294,7 +331,7 @@ impl WatchFollower {
             }) => {
                 let writer = self.writer();
                 writer.advance(revision);
-                writer.load_topics(&topics);
+                writer.load_topics(&pairs_of(&topics));
                 writer.topics_loaded_to = topics.pop().map(|(name, _)| name);
 
                 let after = writer.topics_loaded_to.clone();
@@ -327,6 +364,35 @@ impl WatchFollower {
         Ok(())
     }
 
+    fn take_page(&mut self, page: &PackedPage) -> Result<(), WatchEnd> {
+        if let Some(window) = &mut self.pages {
+            window.received(Duration::from_nanos(self.replica.now()));
+        }
+
+        let writer = self.writer();
+        writer.advance(page.revision);
+        match page.kind {
+            PageKind::Connections => {
+                writer.load_connections(&ConnectionList::read(&page.records)?);
+                if !page.more {
+                    writer.end_load();
+                }
+            }
+            PageKind::Topics => {
+                let pairs = copy::read_topics(&page.records)?;
+                writer.load_topics(&pairs);
+                writer.topics_loaded_to = pairs.last().map(|(name, _)| Arc::from(*name));
+                if !page.more {
+                    writer.end_topics();
+                    self.pages = None;
+                }
+            }
+        }
+
+        self.show_if_newer();
+        Ok(())
+    }
+
     fn take_frame(&mut self, frame: WatchFrame) -> Result<(), WatchEnd> {
         match frame {
             WatchFrame::SnapshotChunk {
@@ -335,12 +401,16 @@ impl WatchFollower {
                 connections,
             } => {
                 self.aside().writer.load_sessions(sessions, drains);
-                self.aside().writer.load_connections(&connections);
+                self.aside()
+                    .writer
+                    .load_connections(&connections[..].into());
             }
             WatchFrame::SnapshotAttachments(attachments) => {
                 self.aside().writer.load_attachments(attachments)
             }
-            WatchFrame::SnapshotTopics(topics) => self.aside().writer.load_topics(&topics),
+            WatchFrame::SnapshotTopics(topics) => {
+                self.aside().writer.load_topics(&pairs_of(&topics))
+            }
             WatchFrame::SnapshotEnd { revision } => {
                 if self.snapshot.take() == Some(WatchFrom::Snapshot) {
                     self.aside().writer.end_load();
@@ -531,12 +601,15 @@ impl WatchFollower {
         let shown = &self.shown.store;
         let next = &writer.store;
 
-        // A full replica waits for its first page, which is the only one of a small directory.
+        // A full replica waits for its first pages, which hold all of a small directory.
         let is_partial = replica.users_max.is_some();
-        let has_page = writer.loaded_to.is_some();
-        let is_ready = *complete
-            && (is_partial || next.is_whole() || has_page)
-            && next.revision() >= shown.revision();
+        let has_pages = if next.is_whole() {
+            next.has_all_topics() || writer.topics_loaded_to.is_some()
+        } else {
+            writer.loaded_to.is_some()
+        };
+        let is_ready =
+            *complete && (is_partial || has_pages) && next.revision() >= shown.revision();
         if !is_ready {
             return false;
         }

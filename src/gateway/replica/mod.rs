@@ -16,6 +16,7 @@ mod follow;
 mod health;
 mod lookups;
 mod lru;
+mod page_window;
 mod requests;
 mod store;
 #[cfg(any(test, feature = "testing"))]
@@ -160,7 +161,8 @@ impl Replica {
         }
 
         let mut found = HeldTopics::default();
-        found.load(&self.find_topics(topics, Need::Recurring).await?.list);
+        let list = self.find_topics(topics, Need::Recurring).await?.list;
+        found.load(&topics::pairs_of(&list));
         Some(found.members)
     }
 

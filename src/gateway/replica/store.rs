@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use switchboard_directory::copy::ConnectionList;
 use switchboard_directory::{
     Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Members,
     Revision, Session,
@@ -23,7 +24,7 @@ use switchboard_wire::peer::Who;
 
 use super::lru::{CachedNames, EvictionOrder};
 use super::requests::PendingRequests;
-use super::topics::{HeldTopics, MemberChange};
+use super::topics::{HeldTopics, MemberChange, pairs_of};
 use super::user_count::UserCount;
 
 /// State for readers.
@@ -327,21 +328,24 @@ impl State {
         self.user_count.connected(&before, id.epoch);
     }
 
-    /// Like [`Self::put`], for many connections of one session.
-    fn extend(&mut self, epoch: Epoch, connections: &[(ConnectionId, Arc<Connection>)]) {
-        if !self.sessions.contains_key(&epoch) {
-            return;
+    /// Like [`Self::put`], for many connections.
+    fn extend(&mut self, connections: &ConnectionList<'_>) {
+        let is_live = |epoch| self.sessions.contains_key(&epoch);
+        let mut added = Vec::new();
+        self.connections
+            .load(connections, is_live, |epoch, mut before| {
+                before.retain(|other| is_live(*other));
+                self.user_count.connected(&before, epoch);
+                added.push(epoch);
+            });
+
+        for of_session in added.chunk_by(Epoch::eq) {
+            let live = self
+                .sessions
+                .get_mut(&of_session[0])
+                .expect("the session is live");
+            live.connections += of_session.len() as u64;
         }
-
-        let mut added = 0;
-        self.connections.extend(connections, |mut before| {
-            before.retain(|other| self.sessions.contains_key(other));
-            self.user_count.connected(&before, epoch);
-            added += 1;
-        });
-
-        let live = self.sessions.get_mut(&epoch).expect("the session is live");
-        live.connections += added;
     }
 
     fn remove(&mut self, id: ConnectionId) {
@@ -469,14 +473,9 @@ impl Writer {
 
     /// Adds the next connections, as they are at the present revision. Changes may have brought
     /// some of them before.
-    pub(super) fn load_connections(&mut self, connections: &[(ConnectionId, Arc<Connection>)]) {
-        self.change(|_, state| {
-            for of_session in connections.chunk_by(|(one, _), (next, _)| one.epoch == next.epoch) {
-                let (first, _) = &of_session[0];
-                state.extend(first.epoch, of_session);
-            }
-        });
-        self.loaded_to = self.loaded_to.max(connections.last().map(|(id, _)| *id));
+    pub(super) fn load_connections(&mut self, connections: &ConnectionList<'_>) {
+        self.change(|_, state| state.extend(connections));
+        self.loaded_to = self.loaded_to.max(connections.last_id());
     }
 
     /// Records that all connections are loaded.
@@ -485,8 +484,8 @@ impl Writer {
     }
 
     /// Adds the next topics, as they are at the present revision.
-    pub(super) fn load_topics(&mut self, topics: &[(Arc<str>, Vec<Epoch>)]) {
-        self.change(|_, state| state.topics.load(topics));
+    pub(super) fn load_topics(&mut self, pairs: &[(&str, Epoch)]) {
+        self.change(|_, state| state.topics.load(pairs));
     }
 
     /// Records that all topics are loaded.
@@ -506,7 +505,7 @@ impl Writer {
         requests: &PendingRequests,
     ) -> Vec<Arc<str>> {
         self.change(|writer, state| {
-            state.topics.load(found);
+            state.topics.load(&pairs_of(found));
 
             let store = &writer.store;
             let mut forgotten = Vec::new();

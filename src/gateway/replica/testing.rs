@@ -5,8 +5,8 @@ use std::sync::Arc;
 use switchboard_directory::{Connection, ConnectionId, Epoch, Members, Revision};
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Drains, NameChanges, Need, View};
+use switchboard_wire::pages::WatcherFrame;
 use switchboard_wire::peer::{WatchFrom, Who};
-use switchboard_wire::watch::WatchRequest;
 use tokio::sync::oneshot;
 
 use super::Replica;
@@ -79,9 +79,9 @@ impl LoneReplica {
     }
 
     /// Next request for the node.
-    pub fn next_request(&mut self) -> Option<WatchRequest> {
+    pub fn next_request(&mut self) -> Option<WatcherFrame> {
         self.follower.collect();
-        self.follower.outgoing.pop_front()
+        self.follower.outgoing.0.pop_front()
     }
 
     /// Whether all connections are loaded.

@@ -38,17 +38,10 @@ impl HeldTopics {
     }
 
     /// Adds topics and memberships of a snapshot, a page or a lookup. No member arrives by that.
-    pub(super) fn load(&mut self, topics: &[(Arc<str>, Vec<Epoch>)]) {
-        let mut pairs = Vec::with_capacity(topics.len());
-        let mut memberships = Vec::new();
-        for (topic, epochs) in topics {
-            let of_topic = epochs.iter().map(|epoch| (&**topic, *epoch));
-            if Membership::of(topic).is_some() {
-                memberships.extend(of_topic);
-            } else {
-                pairs.extend(of_topic);
-            }
-        }
+    pub(super) fn load(&mut self, pairs: &[(&str, Epoch)]) {
+        let (memberships, pairs): (Vec<_>, Vec<_>) = pairs
+            .iter()
+            .partition(|(topic, _)| Membership::of(topic).is_some());
 
         self.sessions.extend(&pairs);
         if self.members.extend(&memberships) {
@@ -77,13 +70,7 @@ impl HeldTopics {
 
     /// Frees at most `limit` topics of an ended session, and returns their number.
     pub(super) fn reclaim(&mut self, epoch: Epoch, limit: usize) -> usize {
-        let slice: Vec<Arc<str>> = self
-            .sessions
-            .of_session(epoch, None)
-            .take(limit)
-            .map(Arc::from)
-            .collect();
-
+        let slice = self.sessions.first_of_session(epoch, limit);
         for topic in &slice {
             self.sessions.remove(topic, epoch);
         }
@@ -103,4 +90,12 @@ impl HeldTopics {
             self.changes.get_or_insert_default();
         }
     }
+}
+
+/// Pairs of name and session in a list of topics.
+pub(super) fn pairs_of(topics: &[(Arc<str>, Vec<Epoch>)]) -> Vec<(&str, Epoch)> {
+    topics
+        .iter()
+        .flat_map(|(topic, epochs)| epochs.iter().map(|epoch| (&**topic, *epoch)))
+        .collect()
 }

@@ -47,10 +47,10 @@ async fn run(
     let mut beat = std::pin::pin!(sleep(STAMP_AFTER));
     loop {
         follower.collect();
-        while let Some(request) = follower.outgoing.front()
-            && node.try_request(request)
+        while let Some(frame) = follower.outgoing.0.front()
+            && node.try_frame(frame)
         {
-            follower.outgoing.pop_front();
+            follower.outgoing.0.pop_front();
         }
 
         tokio::select! {
@@ -70,7 +70,7 @@ async fn run(
                     tokio::task::yield_now().await;
                 }
             }
-            room = node.room(), if !follower.outgoing.is_empty() => room.map_err(lost)?,
+            room = node.room(), if !follower.outgoing.0.is_empty() => room.map_err(lost)?,
             () = &mut beat => {
                 follower.stamp(false);
                 beat.as_mut().reset(Instant::now() + 2 * STAMP_AFTER);

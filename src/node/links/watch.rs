@@ -5,6 +5,7 @@
 //! other nodes: connections, keys, revocations, apps, rules, members and the leader.
 
 mod access;
+pub(crate) mod load;
 pub(crate) mod lookups;
 pub(crate) mod snapshot;
 mod stamps;
@@ -22,6 +23,7 @@ use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::pages::{WatcherFrame, WithPages};
 use switchboard_wire::peer::{LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
 use switchboard_wire::versions::{APPS, DETACHED_CLIENTS, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
@@ -36,6 +38,7 @@ use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
 use crate::requests::members;
 use access::SentAccess;
+use load::{Load, PAGE_BYTES};
 use stamps::PendingStamps;
 use writer::WatchWriter;
 
@@ -82,6 +85,7 @@ struct Watcher<'a> {
     awaited: BTreeSet<Revision>,
     interest: Interest,
     stamps: PendingStamps,
+    load: Load,
     /// Members that the watcher knows.
     sent_members: Vec<String>,
     /// Leader that the watcher knows.
@@ -124,6 +128,7 @@ impl Watches {
             awaited: BTreeSet::new(),
             interest: Interest::new(&self.hub.interests, asks_for_topics),
             stamps: PendingStamps::default(),
+            load: Load::default(),
             sent_members: Vec::new(),
             sent_leader: None,
             position,
@@ -264,6 +269,7 @@ impl Watcher<'_> {
                         tokio::task::consume_budget().await;
                     }
                 }
+                () = tokio::task::yield_now(), if self.load.is_due() => self.send_page().await?,
                 stamp = self.stamps.confirmed(self.watches) => echo = Some(stamp),
                 () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => {
                     is_silent = true;
@@ -296,7 +302,15 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    async fn handle(&mut self, request: WatchRequest) -> io::Result<()> {
+    async fn handle(&mut self, frame: WatcherFrame) -> io::Result<()> {
+        let request = match frame {
+            WithPages::Other(request) => request,
+            WithPages::Page(request) => {
+                self.load.grant(request);
+                return Ok(());
+            }
+        };
+
         let state = &self.watches.state;
         match request {
             WatchRequest::Stamp(stamp) => self.stamps.add(stamp, true),
@@ -360,6 +374,25 @@ impl Watcher<'_> {
             WatchAnswer::TooMany | WatchAnswer::FormerGap(_) => self.cursor,
         };
 
+        self.move_to(revision).await?;
+        self.writer.send(WatchMessage::Answer(answer)).await
+    }
+
+    /// Sends the next page of the load at its place among the changes.
+    async fn send_page(&mut self) -> io::Result<()> {
+        let Some(page) = self
+            .load
+            .next_page(&self.watches.state.frozen(), PAGE_BYTES)
+        else {
+            return Ok(());
+        };
+
+        self.move_to(page.revision).await?;
+        self.writer.send_page(page).await
+    }
+
+    /// Sends the changes up to exactly this applied revision.
+    async fn move_to(&mut self, revision: Revision) -> io::Result<()> {
         if revision < self.cursor {
             return self.writer.end("this node is behind the watcher").await;
         }
@@ -368,7 +401,7 @@ impl Watcher<'_> {
             self.watches.hub.reached(revision).await;
             self.send_changes(revision).await?;
         }
-        self.writer.send(WatchMessage::Answer(answer)).await
+        Ok(())
     }
 
     /// Sends the changes of revocations, keys, apps and rules.
@@ -461,11 +494,11 @@ async fn asks_for_topics(from: &mut FrameReader<ReadHalf>) -> io::Result<bool> {
 async fn next_request(
     from: &mut FrameReader<ReadHalf>,
     version: u8,
-) -> io::Result<Option<WatchRequest>> {
+) -> io::Result<Option<WatcherFrame>> {
     if version >= WATCH_REQUESTS {
         return from.next().await;
     }
 
     let stamp = from.next().await?;
-    Ok(stamp.map(|Stamp(stamp)| WatchRequest::Stamp(stamp)))
+    Ok(stamp.map(|Stamp(stamp)| WithPages::Other(WatchRequest::Stamp(stamp))))
 }

@@ -45,7 +45,7 @@ pub use streams::peer_streams;
 pub type Target = fn(&[u8]);
 
 /// All targets with their names.
-pub const TARGETS: [(&str, Target); 12] = [
+pub const TARGETS: [(&str, Target); 13] = [
     ("client_frames", client_frames),
     ("client_sockets", client_sockets),
     ("client_upgrades", client_upgrades),
@@ -54,6 +54,7 @@ pub const TARGETS: [(&str, Target); 12] = [
     ("peer_streams", peer_streams),
     ("log_entries", log_entries),
     ("states", states),
+    ("pages", pages),
     ("commands", commands),
     ("http_requests", http_requests),
     ("texts", texts),
@@ -186,6 +187,11 @@ pub fn states(data: &[u8]) {
         consistent,
         "a state reads back as itself"
     );
+}
+
+/// Pages of connections and of topics, as a gateway loads them.
+pub fn pages(data: &[u8]) {
+    switchboard_directory::fuzz::pages(data);
 }
 
 /// HTTP requests to the API: a line with method and path, headers, an empty line, a body.

@@ -249,12 +249,23 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
         "peer_streams" => streams(),
         "log_entries" => entries(),
         "states" => states(),
+        "pages" => pages(),
         "commands" => drawn(8),
         "http_requests" => bytes(&REQUESTS),
         "texts" => bytes(&TEXTS),
         "configuration" => bytes(&FILES),
         other => panic!("{other} has no seeds"),
     }
+}
+
+/// Pages of the connections and of the topics of a golden state.
+fn pages() -> Vec<Vec<u8>> {
+    let state = super::Directory::read_from(&mut golden("state-6").as_slice()).unwrap();
+    let mut connections = Vec::new();
+    let mut topics = Vec::new();
+    state.pack_connections(None, usize::MAX, &mut connections);
+    state.pack_topics(None, usize::MAX, &mut topics);
+    vec![connections, topics]
 }
 
 /// Entries of the golden files, which contain several in a row.

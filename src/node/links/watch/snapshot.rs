@@ -1,4 +1,5 @@
-//! Parts of a frozen state, each of which fits into a frame.
+//! Parts of a frozen state, each of which fits into a frame. Watchers of version 16 take only the
+//! sessions from here, and the rest from a [load](super::load).
 
 use std::sync::Arc;
 

@@ -8,6 +8,7 @@ use switchboard_deadline::Deadline;
 use switchboard_runtime::net::WriteHalf;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::pages::{NodeFrame, PackedPage};
 use switchboard_wire::peer::WatchFrame;
 use tokio::time::Instant;
 
@@ -44,6 +45,14 @@ impl WatchWriter {
     }
 
     pub(super) async fn send_frame(&mut self, frame: &Encoded<WatchMessage>) -> io::Result<()> {
+        self.gather(frame).await
+    }
+
+    pub(super) async fn send_page(&mut self, page: PackedPage) -> io::Result<()> {
+        self.gather(&framed::encode(&NodeFrame::Page(page))).await
+    }
+
+    async fn gather(&mut self, frame: &[u8]) -> io::Result<()> {
         self.gathered.extend_from_slice(frame);
         if self.gathered.len() < GATHER_BYTES {
             Ok(())
