@@ -12,7 +12,6 @@
 mod abuse;
 mod bare;
 mod bare_log;
-mod builds;
 mod comeback;
 mod crowd;
 mod death;
@@ -24,6 +23,7 @@ mod floors;
 mod frozen;
 mod gateways;
 mod growth;
+mod guard;
 mod handover;
 mod idle;
 mod members;
@@ -99,7 +99,7 @@ const PARTS: [(&str, Part); 36] = [
     ("pusher", |table| Box::pin(pusher::run(table))),
     ("stored", |table| Box::pin(stored::run(table))),
     ("growth", |table| Box::pin(growth::run(table))),
-    ("builds", |table| Box::pin(builds::run(table))),
+    ("guard", |table| Box::pin(guard::run(table))),
 ];
 
 /// The allocator of the program, for the floors that this program runs as.

@@ -88,10 +88,17 @@ impl Receivers {
         receivers
     }
 
-    /// Sends pushes in batches from the first gateway to clients at the second one. Returns the CPU
-    /// time of both for each push, in microseconds.
-    pub(crate) async fn cpu_us(&self, gateways: [&Process; 2], form: Form) -> f64 {
-        1e6 / flood(gateways, &self.clock, &self.next, form).await.1
+    /// Sends pushes as fast as the answers arrive, and returns their number.
+    pub(crate) async fn flood(&self, api: &str, form: Form, time: Duration) -> usize {
+        round(
+            api,
+            &self.clock,
+            &self.next,
+            Load { rate: None, form },
+            time,
+        )
+        .await;
+        self.clock.taken().len()
     }
 
     /// Sends `rate` pushes per second, and returns the 99th percentile of their durations.

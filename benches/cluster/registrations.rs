@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use switchboard::client::Directory;
@@ -50,6 +50,13 @@ struct LoadPattern {
     target: f64,
 }
 
+/// Work of each caller.
+#[derive(Debug, Clone, Copy)]
+enum Amount {
+    Time(Duration),
+    Batches(usize),
+}
+
 /// Batches of some gateways.
 const BATCHED: LoadPattern = LoadPattern {
     name: "registrations, batched",
@@ -62,6 +69,17 @@ const BATCHED: LoadPattern = LoadPattern {
 /// Measures the registrations per second in batches.
 pub(crate) async fn batched_rate(cluster: &Cluster) -> f64 {
     measure(&BATCHED, cluster, async || ()).await.rate
+}
+
+/// Opens the sessions for [`in_batches`].
+pub(crate) async fn gateways(cluster: &Cluster) -> Vec<Caller> {
+    join_all((0..GATEWAYS).map(|n| Caller::new(cluster, n))).await
+}
+
+/// Registers about `count` connections in batches, and returns their number.
+pub(crate) async fn in_batches(callers: &mut Vec<Caller>, count: usize) -> usize {
+    let amount = Amount::Batches(count / BATCH / callers.len());
+    register(&BATCHED, callers, amount).await.0
 }
 
 pub(crate) async fn run(table: &mut Table) {
@@ -196,13 +214,13 @@ async fn measure(
             .await;
         (fsyncs, entries)
     };
-    register(way, &mut callers, Duration::from_secs(1)).await;
+    register(way, &mut callers, Amount::Time(Duration::from_secs(1))).await;
     let (mut rates, mut times, mut server, mut client, mut total) =
         (Vec::new(), Times::default(), 0.0, 0.0, 0);
     let before = figures().await;
     for _ in 0..RUNS {
         let (cpu, own, began) = (cluster.cpu(), own_cpu(), Instant::now());
-        let (done, took) = register(way, &mut callers, RUN).await;
+        let (done, took) = register(way, &mut callers, Amount::Time(RUN)).await;
         rates.push(done as f64 / began.elapsed().as_secs_f64());
         server += cluster.cpu() - cpu;
         client += own_cpu() - own;
@@ -236,13 +254,13 @@ async fn measure(
 
 /// Registers through all callers at once. Returns the number of grants, and the duration until each
 /// answer.
-async fn register(way: &LoadPattern, callers: &mut Vec<Caller>, time: Duration) -> (usize, Times) {
+async fn register(way: &LoadPattern, callers: &mut Vec<Caller>, amount: Amount) -> (usize, Times) {
     let (ops, in_flight) = (way.ops, way.in_flight);
     let running: Vec<_> = callers
         .drain(..)
         .map(|mut caller| {
             tokio::spawn(async move {
-                let result = caller.register(ops, in_flight, time).await;
+                let result = caller.register(ops, in_flight, amount).await;
                 (caller, result)
             })
         })
@@ -345,12 +363,18 @@ impl Caller {
 
     /// Keeps `in_flight` batches in flight. The first attempt of each must succeed, because nothing
     /// fails here.
-    async fn register(&mut self, ops: usize, in_flight: usize, time: Duration) -> (usize, Times) {
+    async fn register(&mut self, ops: usize, in_flight: usize, amount: Amount) -> (usize, Times) {
         let began = Instant::now();
+        let first_seq = self.seq;
+        let goes_on = |seq: u64| match amount {
+            Amount::Time(time) => began.elapsed() < time,
+            Amount::Batches(count) => seq - first_seq < count as u64,
+        };
+
         let (mut under_way, mut granted, mut times) =
             (FuturesOrdered::<PendingAnswer>::new(), 0, Times::default());
         loop {
-            while under_way.len() < in_flight && began.elapsed() < time {
+            while under_way.len() < in_flight && goes_on(self.seq) {
                 under_way.push_back(self.ask(ops));
             }
             let Some((took, answer)) = under_way.next().await else {

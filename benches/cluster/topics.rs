@@ -43,8 +43,13 @@ pub(crate) fn in_operations(
         .map(move |some| op(some.to_vec()))
 }
 
+/// Opens the sessions for [`join`].
+pub(crate) async fn sessions(cluster: &Cluster) -> Vec<Caller> {
+    join_all((0..SESSIONS).map(|n| Caller::new(cluster, n))).await
+}
+
 /// Joins the topics with these numbers, each in one of the sessions. Returns the last revision.
-async fn join(sessions: &mut [Caller], numbers: std::ops::Range<u64>) -> u64 {
+pub(crate) async fn join(sessions: &mut [Caller], numbers: std::ops::Range<u64>) -> u64 {
     let of_session = async |(n, session): (usize, &mut Caller)| {
         let (topics, mut revision) = (
             numbers
@@ -107,7 +112,7 @@ pub(crate) async fn run(table: &mut Table) {
     let gateways = join_all(gateways).await;
     let probe = vec![String::from("user=probe&topics=probe")];
     let _client = Crowd::gather(&gateways[1].clients, probe, Pace::AtOnce(1)).await;
-    let mut sessions = join_all((0..SESSIONS).map(|n| Caller::new(&cluster, n))).await;
+    let mut sessions = sessions(&cluster).await;
     join_all(gateways.iter().map(|gateway| push(gateway, 0))).await;
     let processes = [&gateways[0], &gateways[1], &cluster.nodes[0]];
     let (mut held, mut joined) = (processes.map(Process::resident_bytes), 0);

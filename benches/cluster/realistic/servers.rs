@@ -110,6 +110,19 @@ impl Rooms {
             .collect()
     }
 
+    /// Session and operations of a call of [`Servers::replace_next`].
+    pub(crate) fn replacements_of_turn(self, turn: usize) -> (usize, Vec<Op>) {
+        let session = turn % SESSIONS;
+        let count = self.replaced_at_once();
+        let oldest = (turn / SESSIONS) as u64 * count;
+        (session, self.replacements(session, oldest..oldest + count))
+    }
+
+    /// Connections that each such call replaces.
+    pub(crate) fn replaced_at_once(self) -> u64 {
+        REPLACED_AT_ONCE.min(self.each)
+    }
+
     fn replacements(self, session: usize, oldest: Range<u64>) -> Vec<Op> {
         let newest = oldest.start + self.each..oldest.end + self.each;
         let mut ops = self.departures(session, oldest);
@@ -147,7 +160,7 @@ impl Servers {
     }
 
     /// Registers all connections, in all sessions by turns. Returns their number in a second.
-    pub(super) async fn fill(&mut self) -> f64 {
+    pub(crate) async fn fill(&mut self) -> f64 {
         let (began, rooms) = (Instant::now(), self.rooms);
         for (turn, serials) in rooms.batches().enumerate() {
             self.register(0..SESSIONS, &serials).await;
@@ -175,12 +188,8 @@ impl Servers {
 
     /// Replaces the oldest connections of the next session, in one batch.
     pub(crate) async fn replace_next(&mut self) -> Revision {
-        let n = self.turns % SESSIONS;
-        let count = REPLACED_AT_ONCE.min(self.rooms.each);
-        let oldest = (self.turns / SESSIONS) as u64 * count;
+        let (n, ops) = self.rooms.replacements_of_turn(self.turns);
         self.turns += 1;
-
-        let ops = self.rooms.replacements(n, oldest..oldest + count);
         self.sessions[n].apply(ops).await
     }
 

@@ -13,7 +13,15 @@ pub(super) const NAME: &str = "restart from a fresh snapshot";
 
 const ROUNDS: usize = 3;
 
-pub(super) async fn measure(table: &mut Table, cluster: &mut Cluster, rooms: Rooms) -> Cost {
+/// Name of the peer beside other measurements.
+pub(super) const REDIS: &str = "load of Redis";
+
+/// Returns the cost of the restart, and that of Redis if it is installed.
+pub(super) async fn measure(
+    table: &mut Table,
+    cluster: &mut Cluster,
+    rooms: Rooms,
+) -> (Cost, Option<Cost>) {
     let mut rdb = table
         .attempt("Redis", RdbFile::write(cluster, rooms))
         .await
@@ -35,7 +43,7 @@ pub(super) async fn measure(table: &mut Table, cluster: &mut Cluster, rooms: Roo
     }
 
     let best = Cost::median(&of_node);
-    let redis = (!of_redis.is_empty()).then(|| ("Redis", Cost::median(&of_redis)));
-    best.report(table, NAME, 1.0, redis);
-    best
+    let redis = (!of_redis.is_empty()).then(|| Cost::median(&of_redis));
+    best.report(table, NAME, 0.25, redis.map(|cost| (REDIS, cost)));
+    (best, redis)
 }

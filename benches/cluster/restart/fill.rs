@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::snapshots::SnapshotFolder;
-use crate::builds::other_program;
+use crate::guard::other_program;
 use crate::processes::Cluster;
 use crate::realistic::servers::{Rooms, SESSIONS, Servers};
 use crate::table::{Table, Target};

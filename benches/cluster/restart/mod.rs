@@ -2,12 +2,14 @@
 //! the method.
 
 mod best;
+mod churn;
 mod cost;
 mod fill;
 mod loading;
 mod newcomers;
 mod pauses;
 mod rdb;
+mod redis_copy;
 mod snapshots;
 mod worst;
 
@@ -41,7 +43,7 @@ async fn measure(table: &mut Table, name: &str, size: u64) {
     let rooms = Rooms::of(size);
     let cluster = &mut Cluster::start().await;
     let servers = &mut fill::measure(table, name, cluster, rooms).await;
-    let best = best::measure(table, cluster, rooms).await;
+    let (best, of_redis) = best::measure(table, cluster, rooms).await;
 
     step(table, cluster, "a loading node", loading::measure).await;
     step(table, cluster, "an empty node", async |table, cluster| {
@@ -49,7 +51,11 @@ async fn measure(table: &mut Table, name: &str, size: u64) {
     })
     .await;
     step(table, cluster, "a new gateway", async |table, cluster| {
-        newcomers::gateway(table, cluster, size, best).await;
+        newcomers::gateway(table, cluster, size, of_redis).await;
+    })
+    .await;
+    step(table, cluster, "churn", async |table, cluster| {
+        churn::measure(table, cluster, servers, rooms).await;
     })
     .await;
     step(
@@ -57,7 +63,7 @@ async fn measure(table: &mut Table, name: &str, size: u64) {
         cluster,
         "the worst restart",
         async |table, cluster| {
-            worst::restart(table, cluster, servers, best).await;
+            worst::restart(table, cluster, servers, of_redis).await;
         },
     )
     .await;

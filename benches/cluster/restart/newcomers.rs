@@ -47,7 +47,12 @@ pub(super) async fn node(table: &mut Table, cluster: &mut Cluster, best: Cost) {
     change_group(cluster, GroupChange::Remove(id)).await;
 }
 
-pub(super) async fn gateway(table: &mut Table, cluster: &Cluster, users: u64, best: Cost) {
+pub(super) async fn gateway(
+    table: &mut Table,
+    cluster: &Cluster,
+    users: u64,
+    of_redis: Option<Cost>,
+) {
     let cpu_before = cluster.cpu();
     let began = Instant::now();
     let gateway = cluster.gateway(1, "3s").await;
@@ -64,13 +69,18 @@ pub(super) async fn gateway(table: &mut Table, cluster: &Cluster, users: u64, be
         }
     };
 
-    cost.report(
+    let of_nodes = cluster.cpu() - cpu_before;
+    let together = Cost {
+        cpu: cost.cpu + of_nodes,
+        ..cost
+    };
+    together.report(
         table,
-        "a new gateway loads a full copy",
-        RATIO_MAX,
-        Some((best::NAME, best)),
+        "a new gateway loads a full copy, with the nodes",
+        0.5,
+        of_redis.map(|cost| (best::REDIS, cost)),
     );
-    report_senders(table, cluster.cpu() - cpu_before);
+    report_senders(table, of_nodes);
 }
 
 /// Waits until a process is idle. Returns all its CPU time, and the wait until its work ended.

@@ -1,16 +1,12 @@
-//! Redis with an RDB file of the same pairs: a hash of connections for each user, and a set of
-//! sessions for each topic.
+//! Redis with an RDB file of the same connections and topics.
 
-use switchboard::directory::Op;
 use switchboard_test_kit::{RedisServer, cpu_seconds};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::cost::Cost;
-use crate::floors::connect;
+use super::redis_copy::RedisCopy;
 use crate::processes::Cluster;
-use crate::realistic::servers::{Rooms, SESSIONS};
+use crate::realistic::servers::Rooms;
 use crate::redis;
 
 /// RDB file, and the server that runs only to load it.
@@ -26,19 +22,10 @@ impl RdbFile {
     pub(super) async fn write(cluster: &Cluster, rooms: Rooms) -> Option<Self> {
         let address = redis::address(&cluster.host(99));
         let mut server = RedisServer::start(&cluster.file("redis"), Some(&address), "").await?;
-        let mut stream = BufReader::new(connect(&address).await);
+        let mut copy = RedisCopy::connect(&address).await;
+        copy.fill(rooms).await;
 
-        for session in 0..SESSIONS {
-            let arrivals = rooms
-                .batches()
-                .map(|serials| rooms.arrivals(session, serials));
-            for ops in arrivals.chain([rooms.large_joins()]) {
-                let lines: String = ops.iter().map(|op| commands(session, op)).collect();
-                ask(&mut stream, &lines).await;
-            }
-        }
-
-        let keys = ask(&mut stream, "SAVE\nDBSIZE\n").await;
+        let keys = copy.ask("SAVE\nDBSIZE\n").await;
         server.process.kill().await.expect("Redis can be killed");
         Some(Self {
             server,
@@ -56,8 +43,8 @@ impl RdbFile {
             wait: began.elapsed().as_secs_f64(),
         };
 
-        let mut stream = BufReader::new(connect(&self.address).await);
-        assert_eq!(ask(&mut stream, "DBSIZE\n").await, self.keys);
+        let mut copy = RedisCopy::connect(&self.address).await;
+        assert_eq!(copy.ask("DBSIZE\n").await, self.keys);
         self.server
             .process
             .kill()
@@ -65,39 +52,4 @@ impl RdbFile {
             .expect("Redis can be killed");
         cost
     }
-}
-
-/// Inline commands with the effect of an operation, one in a line.
-fn commands(session: usize, op: &Op) -> String {
-    match op {
-        Op::Register(new) => format!(
-            "HSET {} c-{session}-{} {},{},{}\n",
-            new.user,
-            new.serial,
-            new.device,
-            new.connected_at_ms,
-            new.remote.as_deref().unwrap_or_default()
-        ),
-        Op::Join { topics } => topics
-            .iter()
-            .map(|topic| format!("SADD {topic} {session}\n"))
-            .collect(),
-        other => unreachable!("a fill has no {other:?}"),
-    }
-}
-
-/// Sends inline commands whose answers have one line each. Returns the last answer.
-async fn ask(stream: &mut BufReader<TcpStream>, commands: &str) -> String {
-    stream
-        .write_all(commands.as_bytes())
-        .await
-        .expect("Redis reads");
-
-    let mut answer = String::new();
-    for command in commands.lines() {
-        answer.clear();
-        stream.read_line(&mut answer).await.expect("Redis answers");
-        assert!(answer.starts_with(['+', ':']), "{command}: {answer}");
-    }
-    answer
 }

@@ -28,7 +28,7 @@ pub(super) async fn restart(
     table: &mut Table,
     cluster: &mut Cluster,
     servers: &mut Servers,
-    best: Cost,
+    of_redis: Option<Cost>,
 ) {
     let mut worst = Cost {
         cpu: 0.0,
@@ -57,8 +57,8 @@ pub(super) async fn restart(
     worst.report(
         table,
         "worst restart between two snapshots",
-        2.0,
-        Some((best::NAME, best)),
+        1.5,
+        of_redis.map(|cost| (best::REDIS, cost)),
     );
     table.line(
         "... longest write under churn, with its snapshots",

@@ -1,0 +1,130 @@
+//! Clusters of this build and of another one, which take turns with the same work.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use switchboard_test_kit::private_bytes;
+use tokio::time::sleep;
+
+use super::usage::Usage;
+use super::verdict;
+use crate::processes::{Cluster, Process, program};
+use crate::table::Table;
+
+/// Rounds of each build.
+pub(super) const ROUNDS: usize = 8;
+
+/// Wait before memory is measured, in which snapshots end and the allocator returns free pages.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// Nodes and gateways of one build.
+pub(super) struct Build {
+    pub(super) gateways: Vec<Process>,
+    pub(super) cluster: Cluster,
+}
+
+impl Build {
+    async fn start(program: PathBuf, gateways: usize) -> Self {
+        let mut build = Self {
+            cluster: Cluster::start_of(program.clone()).await,
+            gateways: Vec::new(),
+        };
+        for n in 0..gateways {
+            let gateway = build.cluster.gateway_of(program.clone(), n, "3s", &[]);
+            build.gateways.push(gateway.await);
+        }
+        build
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        let processes = self.cluster.nodes.iter().chain(&self.gateways);
+        processes.map(Process::pid).collect()
+    }
+}
+
+/// This build, and then the other one.
+pub(super) struct Builds(pub(super) [Build; 2]);
+
+impl Builds {
+    pub(super) async fn start(other: &Path, gateways: usize) -> Self {
+        Self([
+            Build::start(program(), gateways).await,
+            Build::start(other.to_owned(), gateways).await,
+        ])
+    }
+
+    /// Prepares the same thing for each build.
+    pub(super) async fn each<'a, T>(&'a self, prepare: impl AsyncFn(&'a Build) -> T) -> [T; 2] {
+        [prepare(&self.0[0]).await, prepare(&self.0[1]).await]
+    }
+
+    /// Compares the usage of work, which gets the position of a build and returns its number of
+    /// units. Returns the rounds.
+    pub(super) async fn compare(
+        &self,
+        table: &mut Table,
+        what: &str,
+        mut work: impl AsyncFnMut(usize) -> usize,
+    ) -> [Vec<Usage>; 2] {
+        let rounds = in_turns(async |n| Usage::of(&self.0[n].pids(), work(n)).await).await;
+
+        report(table, &format!("{what}: CPU time"), "us", &rounds, |of| {
+            of.cpu_us
+        });
+        report(table, "... wake-ups", "count", &rounds, |of| of.wake_ups);
+        // Less than that comes from the lines of a log.
+        if rounds.iter().flatten().any(|of| of.disk_bytes >= 10.0) {
+            report(table, "... written to disk", "B", &rounds, |of| {
+                of.disk_bytes
+            });
+        }
+        rounds
+    }
+
+    /// Compares the private memory of the nodes, and that of the gateways.
+    pub(super) async fn compare_memory(&self, table: &mut Table, when: &str) {
+        sleep(SETTLE).await;
+
+        let [own, other] = &self.0;
+        for (role, processes) in [
+            ("node", [&own.cluster.nodes, &other.cluster.nodes]),
+            ("gateway", [&own.gateways, &other.gateways]),
+        ] {
+            let [own, other] = processes.map(|processes| megabytes(processes));
+            if !own.is_empty() {
+                let what = format!("private memory of a {role} {when}");
+                verdict::report(table, &what, "MB", [&own, &other]);
+            }
+        }
+    }
+}
+
+/// Sorted, so that the pairs of a comparison have like roles.
+fn megabytes(processes: &[Process]) -> Vec<f64> {
+    let mut bytes = Vec::from_iter(processes.iter().map(|of| private_bytes(of.pid())));
+    bytes.sort_unstable();
+    bytes.into_iter().map(|bytes| bytes as f64 / 1e6).collect()
+}
+
+/// Measures both builds in turns, so that other load on the machine affects both.
+pub(super) async fn in_turns<T>(mut measure: impl AsyncFnMut(usize) -> T) -> [Vec<T>; 2] {
+    let mut rounds = [Vec::new(), Vec::new()];
+    for n in [0, 1, 1, 0].into_iter().cycle().take(2 * ROUNDS) {
+        rounds[n].push(measure(n).await);
+    }
+    rounds
+}
+
+/// Adds a row for one figure of these rounds.
+pub(super) fn report<T>(
+    table: &mut Table,
+    what: &str,
+    unit: &str,
+    rounds: &[Vec<T>; 2],
+    figure: fn(&T) -> f64,
+) {
+    let [own, other] = rounds
+        .each_ref()
+        .map(|of| Vec::from_iter(of.iter().map(figure)));
+    verdict::report(table, what, unit, [&own, &other]);
+}
