@@ -7,6 +7,7 @@ needs the packages of `.ci/packages`.
 
 import itertools
 import json
+import math
 import os
 import shutil
 import socket
@@ -46,6 +47,9 @@ NAMES = [f"{kind}-{number}" for kind, (count, _) in CLIENTS.items() for number i
 
 # Seconds after which the ledger counts a late push or event as lost.
 LATE = 90
+
+# Seconds between two counts of the lacking changes. A count holds all readers up.
+LOOK_PAUSE = 10
 
 
 def packages(folder: str) -> Path:
@@ -283,13 +287,27 @@ class Users:
         for name in unreached():
             self.ledger.find(f"{name} gets no more pushes")
 
+    def await_readers(self) -> None:
+        """Waits until no reader lacks a change, or until none has got a further one for a long time.
+
+        The late readers take minutes on a slow machine, because this process parses all their lines.
+        """
+        fewest = math.inf
+        progress_at = time.monotonic()
+        while fewest > 0 and time.monotonic() < progress_at + GRACE + LATE:
+            time.sleep(LOOK_PAUSE)
+            lacking = sum(self.ledger.lacking(name).total() for name in self.ledger.readers)
+            if lacking < fewest:
+                fewest = lacking
+                progress_at = time.monotonic()
+
     def finish(self) -> None:
         """Ends the churn, adds a reader that was away all the time to each process, and judges."""
         self.churn.end()
         for name, url in APIS.items():
             back_end.add_watch(self.ledger, Api(url), f"late-watch-at-{name}", 0)
 
-        settles(lambda: not any(map(self.ledger.lacking, self.ledger.readers)), GRACE + LATE)
+        self.await_readers()
         for name in self.ledger.readers:
             self.ledger.judge_reader(name)
 
