@@ -16,6 +16,7 @@ use super::closed_connections::{EndRecord, RetainedSessionEnd};
 use super::compression::decompress;
 use super::event_json;
 use super::member_events::{MemberCursor, RetainedMembers};
+use super::skim::{FrameHead, skim};
 use super::user_index::{EventIndex, EventPlace, RUN_BYTES, STEP_BYTES, UserEvent};
 
 /// Estimated memory of a change besides its fields: the overhead of three allocations, and its
@@ -126,21 +127,21 @@ impl Change {
         }))
     }
 
-    /// Checks a stored form, and returns its events beside the change. `None` if it is invalid.
-    pub(super) fn from_record(record: ChangeRecord) -> Option<(Self, Vec<Event>)> {
+    /// Checks a stored form, and visits its events. `None` if the form is invalid.
+    pub(super) fn from_record(
+        record: ChangeRecord,
+        visit: impl FnMut(Option<UserEvent<'_>>),
+    ) -> Option<Self> {
         let plain = match &record.frame {
             FrameRecord::Plain(bytes) => bytes.clone(),
             FrameRecord::Compressed(bytes) => decompress(bytes)?.into(),
         };
         let (_length, message) = plain.split_first_chunk::<4>()?;
-        let WatchMessage::Directory(WatchFrame::Events {
+        let FrameHead {
             revision,
             at_ms,
-            events,
-        }) = framed::decode(message).ok()?
-        else {
-            return None;
-        };
+            len,
+        } = skim(message, visit)?;
 
         let ends: Box<[_]> = record
             .ends
@@ -148,7 +149,7 @@ impl Change {
             .map(RetainedSessionEnd::from_record)
             .collect();
         let is_in_order = ends.is_sorted_by(|earlier, later| earlier.event < later.event);
-        if !is_in_order || ends.last().is_some_and(|last| last.event >= events.len()) {
+        if !is_in_order || ends.last().is_some_and(|last| last.event >= len) {
             return None;
         }
 
@@ -165,13 +166,13 @@ impl Change {
             at_ms,
             ends,
             frame: Lock::new(frame),
-            len: narrow(events.len()),
+            len: narrow(len),
             has_url: false,
             members,
             events: Lock::default(),
         };
         change.compress();
-        Some((change, events))
+        Some(change)
     }
 
     /// Whether the frame has events. A revision may have only member events.

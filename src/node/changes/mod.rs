@@ -9,6 +9,7 @@ pub(super) mod hub;
 pub(super) mod interests;
 pub(super) mod member_events;
 pub(super) mod segment;
+mod skim;
 #[cfg(test)]
 mod tests;
 pub(super) mod user_index;

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Revision;
 
-use super::change::{Change, ChangeRecord, user_event};
+use super::change::{Change, ChangeRecord};
 use super::compression::decompress;
-use super::user_index::{IndexKey, Tag};
+use super::user_index::{IndexKey, Tag, UserEvent};
 
 const MAGIC: &[u8; 7] = b"SWBEVTS";
 const FORMAT: u8 = 1;
@@ -77,8 +77,11 @@ impl Segment {
         let mut tags = Vec::new();
         let mut previous = record.after;
         for stored in record.changes {
-            let (change, events) = Change::from_record(stored)
-                .filter(|(change, _)| change.revision > previous)
+            let mut of_change = Vec::new();
+            let tag =
+                |event: Option<UserEvent<'_>>| of_change.extend(key.map(|key| key.tag(event)));
+            let change = Change::from_record(stored, tag)
+                .filter(|change| change.revision > previous)
                 .ok_or_else(|| invalid(format!("the change after {previous} is invalid")))?;
             if change.revision > until {
                 break;
@@ -86,13 +89,8 @@ impl Segment {
 
             previous = change.revision;
             changes.push(Arc::new(change));
-            if let Some(key) = key {
-                tags.push(
-                    events
-                        .iter()
-                        .map(|event| key.tag(user_event(event)))
-                        .collect(),
-                );
+            if key.is_some() {
+                tags.push(of_change.into());
             }
         }
 
