@@ -65,7 +65,12 @@ impl Observer {
             }
 
             self.record_membership();
-            changes.send_replace(self.status());
+            let status = self.status();
+            changes.send_if_modified(|current| {
+                let is_news = !is_same_group(current, &status);
+                *current = status;
+                is_news
+            });
 
             let own_entry = own_entry(applied, awaits_own_entry);
             tokio::select! {
@@ -105,6 +110,20 @@ impl Observer {
             self.bootstrap.standing(),
         )
     }
+}
+
+/// Whether two statuses differ only in their progress. openraft's metrics change with every message
+/// of the leader, and the receivers of the status run on other threads.
+fn is_same_group(one: &Status, other: &Status) -> bool {
+    let places = |status: &Status| (status.role, status.leader, status.term, status.joint);
+    let is_same_member = |(one, other): (&Member, &Member)| {
+        (one.id, one.role, &one.addresses) == (other.id, other.role, &other.addresses)
+    };
+
+    places(one) == places(other)
+        && one.standing == other.standing
+        && one.members.len() == other.members.len()
+        && one.members.iter().zip(&other.members).all(is_same_member)
 }
 
 /// Waits for the next apply if `wanted`, and forever otherwise. The observer needs to know of

@@ -489,8 +489,8 @@ impl Raft {
         members.filter(|id| !can_read(id)).collect()
     }
 
-    /// Signal of changes of role, leader, term, membership or standing. Its value is the status at
-    /// that change; the [`status`](Raft::status) has the current indices.
+    /// Signal of changes of role, leader, term, membership or standing. Only these fields of its
+    /// value are current; the [`status`](Raft::status) has the others.
     pub fn status_changes(&self) -> watch::Receiver<Status> {
         self.inner.changes.clone()
     }
@@ -638,7 +638,7 @@ impl Raft {
 
         tokio::select! {
             Some(why) = load_failure => FatalReason::Load(why),
-            reason = ended(&self.inner.raft) => match log.failure() {
+            reason = ended(&self.inner.raft, self.status_changes()) => match log.failure() {
                 Some(failure) => FatalReason::Storage(failure.to_owned()),
                 None => reason,
             },
@@ -751,8 +751,10 @@ fn start_loader(
 }
 
 /// Waits until openraft's core has ended.
-async fn ended(raft: &OpenRaft) -> FatalReason {
-    // These metrics seldom change, and their sender ends with the core.
+async fn ended(raft: &OpenRaft, mut status: watch::Receiver<Status>) -> FatalReason {
+    // The status seldom changes, and its sender ends with the core or with the other tasks.
+    while status.changed().await.is_ok() {}
+
     let mut changes = raft.server_metrics();
     while changes.changed().await.is_ok() {}
 

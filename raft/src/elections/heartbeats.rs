@@ -49,8 +49,10 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
         if server.borrow_watched().state != ServerState::Leader {
             missed_since = None;
             paused.store(false, Relaxed);
-            if server.changed().await.is_err() {
-                return;
+            while server.borrow_watched().state != ServerState::Leader {
+                if server.changed().await.is_err() {
+                    return;
+                }
             }
             due = Instant::now() + timers.heartbeat / CHECKS_PER_HEARTBEAT;
             sleep_until(due).await;
