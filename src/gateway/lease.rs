@@ -16,6 +16,9 @@ use switchboard_directory::Epoch;
 use switchboard_runtime::clock;
 use tokio::sync::Notify;
 
+/// Interval between checks of a deadline that is near or over.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Session and deadline. The session keeper writes them; all others read them before each use.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
@@ -27,6 +30,7 @@ pub(super) struct Lease {
     /// Whether the lease was held at the last check of the session keeper.
     was_held: AtomicBool,
     confirmed: Notify,
+    lost: Notify,
 }
 
 /// Change of the lease since the last check of the session keeper.
@@ -69,6 +73,22 @@ impl Lease {
     /// Ends the session.
     pub(super) fn lose(&self) {
         self.epoch.store(0, Ordering::SeqCst);
+        self.lost.notify_waiters();
+    }
+
+    /// Waits until the deadline has to be checked again: seldom while it is far away.
+    pub(super) async fn next_check(&self) {
+        let lost = self.lost.notified();
+        let period = if self.left() > clock::REST_PERIOD {
+            clock::REST_PERIOD
+        } else {
+            CHECK_INTERVAL
+        };
+
+        tokio::select! {
+            () = clock::tick(period) => {}
+            () = lost => {}
+        }
     }
 
     /// Epoch of the session, even if its deadline is over.

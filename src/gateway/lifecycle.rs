@@ -15,13 +15,13 @@ use switchboard_push::carrier::Carrier;
 use switchboard_push::{Links, QueryLinks, Router};
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{Client, ServeLimits, serve};
-use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_runtime::threads::Threads;
+use switchboard_runtime::{clock, random};
 use switchboard_wire::close::CloseCode;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::authenticator::Authenticator;
@@ -718,20 +718,38 @@ fn settle(ended: Result<Result<(), ExitReason>, JoinError>) -> Result<(), ExitRe
 /// Turns the timer wheel, forgets expired detached clients and updates gauges, until `stop`.
 pub(super) async fn run_timers(driver: Arc<Driver>, stop: CancellationToken) {
     let mut ticks = interval(driver.wheel.tick());
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut shown = Instant::now();
 
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+    while let Some(has_rested) = stop
+        .run_until_cancelled(next_turn(&driver, &mut ticks))
+        .await
+    {
         driver.wheel.turn(driver.now_ms());
         driver.table().expire_detached(driver.now_ms());
         driver.peers.hand_overs.expire(driver.now_ms());
 
-        if shown.elapsed() >= GAUGE_INTERVAL {
+        if has_rested || shown.elapsed() >= GAUGE_INTERVAL {
             shown = Instant::now();
             update_gauges(&driver);
             driver.peers.event_cache.lock().expire(driver.now_ms());
         }
     }
+}
+
+/// Waits for the next turn of the timers. Returns whether the gateway has rested, for lack of
+/// clients.
+async fn next_turn(driver: &Driver, ticks: &mut Interval) -> bool {
+    if driver.table().detached().len() == 0 {
+        tokio::select! {
+            biased;
+            () = driver.wheel.filled() => {}
+            () = clock::rest_tick() => return true,
+        }
+    }
+
+    ticks.tick().await;
+    false
 }
 
 fn update_gauges(driver: &Driver) {

@@ -156,13 +156,13 @@ impl AppUpkeep {
         let mut report_due = Instant::now() + FIRST_REPORT;
         let mut seal_due = Instant::now();
         let unreadable = LogThrottle::every(REPORT_EVERY);
-        let mut ticks = self.leases.ticks(TICK);
+        let mut turns = self.leases.turns(TICK, &self.state);
 
         loop {
             // Every node has to notice soon that the leader has stored the apps.
             let is_stored = *self.is_stored.borrow();
             if is_stored {
-                ticks.next().await;
+                turns.next(false).await;
             } else {
                 clock::tick(TICK).await;
             }

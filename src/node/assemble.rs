@@ -284,6 +284,8 @@ impl Components {
             Arc::clone(&requests.hello),
         );
         tasks.spawn_on(crash_detector.run(suspected), log_runtime);
+        // On another thread, each read would wake two.
+        tasks.spawn_on(view.keep_confirming(), log_runtime);
 
         tasks.spawn(expiry.clone().drop_members());
         tasks.spawn(app_webhooks.run());
@@ -296,7 +298,6 @@ impl Components {
         tasks.spawn(self.app_upkeep().run());
         self.run_store(&requests, &mut tasks);
 
-        tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
         tasks.spawn(self.backfill().run());

@@ -7,7 +7,7 @@ use switchboard_directory::KeyHash;
 use switchboard_peer::Cause;
 use switchboard_push::view::View;
 use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
-use switchboard_runtime::random;
+use switchboard_runtime::{clock, random};
 
 use crate::changes::hub::{BACKFILLING, WatchHub};
 use crate::log::view::NodeView;
@@ -132,7 +132,11 @@ impl Readiness {
             };
             *self.absentees() = absentees.map(|absentees| absentees.iter().map(sentence).collect());
 
-            tokio::time::sleep(random::jittered(ASK_EVERY, 0.3)).await;
+            if waits_for_others {
+                tokio::time::sleep(random::jittered(ASK_EVERY, 0.3)).await;
+            } else {
+                clock::rest_tick().await;
+            }
         }
     }
 

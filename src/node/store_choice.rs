@@ -117,9 +117,9 @@ pub(crate) struct StoreUpkeep {
 impl StoreUpkeep {
     /// Does what is due, until the task is dropped.
     pub(crate) async fn run(self) {
-        let mut ticks = self.leases.ticks(TICK);
+        let mut turns = self.leases.turns(TICK, &self.state);
         loop {
-            ticks.next().await;
+            turns.next(self.missing_preset().is_some()).await;
             if self.leases.table().leadership.is_some() {
                 self.store_preset().await;
                 self.correct_store().await;
@@ -127,18 +127,19 @@ impl StoreUpkeep {
         }
     }
 
+    /// Preset rule, unless its app has or had rules.
+    fn missing_preset(&self) -> Option<&Arc<MessageRule>> {
+        let rule = self.preset_rule.as_ref()?;
+        let rules = self.state.rules();
+        let is_missing = rules.of_app(scope::app_of(&rule.name)).is_none();
+        is_missing.then_some(rule)
+    }
+
     /// Stores the preset rule as soon as all members can read it.
     async fn store_preset(&self) {
-        let Some(rule) = &self.preset_rule else {
-            return;
-        };
-
-        let has_had_rules = self
-            .state
-            .rules()
-            .of_app(scope::app_of(&rule.name))
-            .is_some();
-        if !has_had_rules && self.chooser.raft.cannot_read(FORMAT_9).is_empty() {
+        if let Some(rule) = self.missing_preset()
+            && self.chooser.raft.cannot_read(FORMAT_9).is_empty()
+        {
             self.propose(self.chooser.put(Arc::clone(rule))).await;
         }
     }

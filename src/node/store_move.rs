@@ -245,6 +245,7 @@ impl StoreMover {
     /// dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut jobs = self.job.subscribe();
+        let mut leadership = self.chooser.raft.leadership();
         loop {
             let job = jobs.borrow_and_update().clone();
             if let Job::Running(former, destination, allowed) = job {
@@ -257,8 +258,15 @@ impl StoreMover {
                 self.record_handover().await;
             }
 
+            let has_duty = self.leads() && self.view.state.rules().store().is_some();
+            let period = if has_duty {
+                POLL_EVERY
+            } else {
+                clock::REST_PERIOD
+            };
             tokio::select! {
-                () = clock::tick(POLL_EVERY) => {}
+                () = clock::tick(period) => {}
+                Ok(()) = leadership.changed() => {}
                 _ = jobs.changed() => {}
             }
         }

@@ -75,10 +75,10 @@ impl Upkeep {
         let mut report_due = Instant::now() + FIRST_REPORT;
         let mut audit_due = Instant::now();
         let mut last_sweep = None;
-        let mut ticks = self.leases.ticks(TICK);
+        let mut turns = self.leases.turns(TICK, &self.state);
 
         loop {
-            ticks.next().await;
+            turns.next(self.has_work_soon()).await;
             if !self.leads() {
                 last_sweep = None;
                 report_due = Instant::now() + FIRST_REPORT;
@@ -96,6 +96,12 @@ impl Upkeep {
                 audit_due = Instant::now() + AUDIT_PAUSE_MAX.min(self.audit_keep / 8);
             }
         }
+    }
+
+    /// Whether the first key waits, or a ban or a revocation ends before a rest would.
+    fn has_work_soon(&self) -> bool {
+        let soon_ms = clock::wall_ms() + clock::millis(clock::REST_PERIOD);
+        self.first_key.is_some() || !expiry_commands(&self.state.read(), soon_ms).is_empty()
     }
 
     fn leads(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Readings of the clocks. Waits go through tokio, so that a test or a simulator can pause them.
 
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
@@ -32,6 +33,15 @@ pub async fn tick(period: Duration) {
     tokio::time::sleep(period - Duration::from_nanos(into as u64)).await;
 }
 
+/// Period of [`rest_tick`].
+pub const REST_PERIOD: Duration = Duration::from_secs(1);
+
+/// Waits for the one tick that all tasks without work share with the gauges. It repeats what has
+/// failed, and finds the changes that have no signal.
+pub async fn rest_tick() {
+    tick(REST_PERIOD).await;
+}
+
 /// Wall clock, in milliseconds since 1970. Only for display and for times that people set, such as
 /// the end of a ban or a token.
 pub fn wall_ms() -> u64 {
@@ -57,10 +67,20 @@ pub fn millis(duration: Duration) -> u64 {
 
 /// RFC 3339 text of a wall clock reading, in UTC with milliseconds.
 pub fn rfc3339(wall_ms: u64) -> String {
-    let ms = i64::try_from(wall_ms).unwrap_or(i64::MAX);
-    match Timestamp::from_millisecond(ms) {
-        Ok(time) => format!("{time:.3}"),
-        Err(_) => String::from("9999-12-31T23:59:59.999Z"),
+    Rfc3339(wall_ms).to_string()
+}
+
+/// Wall clock reading that is displayed as by [`rfc3339`].
+#[derive(Debug, Clone, Copy)]
+pub struct Rfc3339(pub u64);
+
+impl fmt::Display for Rfc3339 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = i64::try_from(self.0).unwrap_or(i64::MAX);
+        match Timestamp::from_millisecond(ms) {
+            Ok(time) => write!(f, "{time:.3}"),
+            Err(_) => f.write_str("9999-12-31T23:59:59.999Z"),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use metrics::gauge;
 use switchboard_push::storage::store::state_of;
 use switchboard_push::view::View;
-use switchboard_runtime::random;
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::StoreState;
 use switchboard_wire::stored::{StoreError, Usage};
 use tokio::time::sleep;
@@ -36,11 +36,14 @@ pub(crate) async fn keep_updated<F>(
                 .and_then(used_ratio);
             show(&process, engine, Some(state_of(&usage)), ratio);
             is_shown = true;
-        } else if std::mem::take(&mut is_shown) {
-            show(&process, engine, None, None);
+            sleep(random::jittered(EVERY, 0.2)).await;
+            continue;
         }
 
-        sleep(random::jittered(EVERY, 0.2)).await;
+        if std::mem::take(&mut is_shown) {
+            show(&process, engine, None, None);
+        }
+        clock::rest_tick().await;
     }
 }
 

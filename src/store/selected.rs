@@ -1,13 +1,13 @@
 //! Store that the settings of a process and the directory select.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_directory::{StoreChoice, Stream};
 use switchboard_peer::Directory;
 use switchboard_push::storage::store::{MessageStore, Pause};
 use switchboard_push::view::View;
+use switchboard_runtime::clock;
 use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::Purpose;
 use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
@@ -16,16 +16,13 @@ use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::embedded::{ClusterChoice, EmbeddedClient, Host};
 use crate::gauges;
 use crate::generation::{prefix, rename};
 use crate::operation_metrics::OperationMetrics;
 use crate::redis::{RedisAddress, RedisStore};
-
-/// Interval between two looks at the cluster's choice, until that is Redis.
-const CHOICE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Value of `--message-store`.
 #[derive(Debug, Clone, Default)]
@@ -156,7 +153,7 @@ impl SelectedStore {
 /// Makes every process a witness of Redis, also an idle one.
 async fn connect_when_chosen(store: Arc<RedisStore>, view: Arc<dyn View>) {
     while !view.store_choice().is_some_and(|choice| choice.is_external) {
-        sleep(CHOICE_INTERVAL).await;
+        clock::rest_tick().await;
     }
     store.connect().await;
 }

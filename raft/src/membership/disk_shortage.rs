@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use switchboard_deadline::Deadline;
+use tokio::time::Instant;
 
 use super::changes::Members;
 use crate::blocking;
@@ -19,13 +20,21 @@ const HEAD_START: u32 = 2;
 /// Pause between two attempts to hand leadership over.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 
+/// Interval of the checks while no entry is applied and the disk has [`AMPLE_BYTES`].
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Space above the reserve that other programs don't fill within [`IDLE_INTERVAL`].
+const AMPLE_BYTES: u64 = 4 << 30;
+
 /// Checks the space regularly. Decides whether this member may stand for election, and hands
 /// leadership over if space is short.
 pub(super) async fn watch(members: &Members, election_max: Duration) {
     let pressure = &members.local.disk_pressure;
     let mut handed_over: Option<Instant> = None;
+    let mut applied = 0;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        next_check(members, applied).await;
+        applied = members.local.progress.index();
         let own = pressure.own.clone();
         // A slow disk may also be slow to answer this query.
         if blocking::run(move || own.refresh()).await.is_err() {
@@ -49,4 +58,16 @@ pub(super) async fn watch(members: &Members, election_max: Duration) {
             handed_over = Some(Instant::now());
         }
     }
+}
+
+/// Waits for the next check. `applied` is the index at the last one.
+async fn next_check(members: &Members, applied: u64) {
+    let earliest = Deadline::after(CHECK_INTERVAL);
+    let space = members.local.disk_pressure.own.last_checked();
+
+    if space.free.saturating_sub(space.reserve) >= AMPLE_BYTES {
+        let next_entry = members.local.progress.wait_for(applied + 1);
+        let _ = Deadline::after(IDLE_INTERVAL).limit(next_entry).await;
+    }
+    earliest.passed().await;
 }

@@ -4,6 +4,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use tokio::sync::Notify;
+
 use super::handle::Handle;
 
 /// Slots of the wheel. A client that is due after more than one turn is checked once per turn
@@ -16,11 +18,15 @@ const SLOTS: u64 = 1024;
 pub(crate) struct TimerWheel {
     tick_ms: u64,
     state: Mutex<State>,
+    /// Notified when an empty wheel gets a client.
+    filled: Notify,
 }
 
 #[derive(Debug)]
 struct State {
     slots: Vec<Vec<Arc<Handle>>>,
+    /// Number of entries in all slots.
+    len: usize,
     /// Number of ticks that are done.
     done: u64,
 }
@@ -31,7 +37,12 @@ impl TimerWheel {
         let slots = (0..SLOTS).map(|_| Vec::new()).collect();
         Self {
             tick_ms: tick_ms.max(1),
-            state: Mutex::new(State { slots, done: 0 }),
+            state: Mutex::new(State {
+                slots,
+                len: 0,
+                done: 0,
+            }),
+            filled: Notify::new(),
         }
     }
 
@@ -44,6 +55,15 @@ impl TimerWheel {
     pub(crate) fn add(&self, handle: Arc<Handle>, now_ms: u64) {
         if let Some(due_ms) = handle.check_timeouts(now_ms) {
             self.place(handle, due_ms);
+        }
+    }
+
+    /// Waits until the wheel has a client.
+    pub(crate) async fn filled(&self) {
+        let filled = self.filled.notified();
+        let is_empty = self.state().len == 0;
+        if is_empty {
+            filled.await;
         }
     }
 
@@ -60,6 +80,7 @@ impl TimerWheel {
                 // After a stall of more than one turn every slot is due once.
                 state.done = (state.done + 1).max(now.saturating_sub(SLOTS));
                 let slot = slot_of(state.done);
+                state.len -= state.slots[slot].len();
                 std::mem::take(&mut state.slots[slot])
             };
 
@@ -77,6 +98,11 @@ impl TimerWheel {
             .div_ceil(self.tick_ms)
             .clamp(state.done + 1, state.done + SLOTS - 1);
         state.slots[slot_of(tick)].push(handle);
+
+        state.len += 1;
+        if state.len == 1 {
+            self.filled.notify_waiters();
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

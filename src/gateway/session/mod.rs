@@ -29,7 +29,7 @@ use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{Answer, Failure};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::lease::{Lease, LeaseChange};
@@ -58,9 +58,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest wait for the directory to confirm the end of the session. After that, the lease has to
 /// expire.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Interval between checks of the gateway's own deadline.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for which a directory node's report of a missing quorum counts.
 const NO_QUORUM_VALID_FOR: Duration = Duration::from_secs(15);
@@ -393,10 +390,8 @@ fn report_change(lease: &Lease, metrics: &GatewayMetrics) {
 
 /// Checks the gateway's own deadline regularly.
 async fn watch_deadline(lease: Arc<Lease>, metrics: GatewayMetrics) -> std::convert::Infallible {
-    let mut ticks = interval(CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        lease.next_check().await;
         report_change(&lease, &metrics);
     }
 }
@@ -411,11 +406,9 @@ async fn close_after_grace(
 ) -> std::convert::Infallible {
     let mut lost_since: Option<Instant> = None;
     let mut is_reported = false;
-    let mut ticks = interval(CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     loop {
-        ticks.tick().await;
+        lease.next_check().await;
         if lease.is_held() {
             lost_since = None;
             is_reported = false;

@@ -28,9 +28,6 @@ const DECISION_WAIT: Duration = Duration::from_millis(200);
 /// Maximum sessions that are ended at the same time.
 const ENDINGS_MAX: usize = 64;
 
-/// Interval of the search for work that no end of a session announces, as in an installed snapshot.
-const IDLE_TICK: Duration = Duration::from_millis(500);
-
 /// Interval of the checks of ended sessions. A newcomer that waits for one of their connections is
 /// granted that much later.
 const RECLAIM_TICK: Duration = Duration::from_millis(10);
@@ -95,8 +92,14 @@ impl Expiry {
         let mut ended = self.state.session_ends();
         loop {
             let has_work = self.state.read().ended_sessions().next().is_some();
+            // An installed snapshot brings work without a signal.
+            let period = if has_work {
+                RECLAIM_TICK
+            } else {
+                clock::REST_PERIOD
+            };
             tokio::select! {
-                () = clock::tick(if has_work { RECLAIM_TICK } else { IDLE_TICK }) => {}
+                () = clock::tick(period) => {}
                 Ok(()) = ended.changed() => {}
             }
 

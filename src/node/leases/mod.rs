@@ -307,10 +307,22 @@ impl Leases {
     }
 
     /// Ticks with this period while this node leads.
-    pub(crate) fn ticks(&self, period: Duration) -> ticks::LeaderTicks {
+    fn ticks(&self, period: Duration) -> ticks::LeaderTicks {
         ticks::LeaderTicks {
             leads: self.leads.subscribe(),
             period,
+        }
+    }
+
+    /// Turns with this period while this node leads and its state changes.
+    pub(crate) fn turns(
+        &self,
+        period: Duration,
+        state: &ReplicatedDirectory,
+    ) -> ticks::LeaderTurns {
+        ticks::LeaderTurns {
+            ticks: self.ticks(period),
+            applied: state.positions(),
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::expiry::Expiry;
 
-/// Interval of the checks for leadership, and pause after a failed proposal.
+/// Interval of the checks while the state changes, and pause after a failed proposal.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Shortest interval of the rounds while members are absent, so that their expiries share entries.
@@ -34,7 +34,7 @@ impl Expiry {
         let mut graces = Graces::default();
         let mut leadership = None;
         let mut departures = self.state.departures();
-        let mut ticks = self.leases.ticks(TICK);
+        let mut turns = self.leases.turns(TICK, &self.state);
 
         loop {
             let current = self.leases.table().leadership.clone();
@@ -43,7 +43,7 @@ impl Expiry {
                 leadership = current;
             }
             if leadership.is_none() {
-                ticks.next().await;
+                turns.next(false).await;
                 continue;
             }
 
@@ -62,7 +62,7 @@ impl Expiry {
                 // The next round decides, whatever ended the wait.
                 tokio::select! {
                     _ = next_due.limit(departures.changed()) => {}
-                    () = ticks.next() => {}
+                    () = turns.next(false) => {}
                 }
             }
         }

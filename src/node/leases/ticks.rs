@@ -1,19 +1,25 @@
-//! Ticks for the duties of a leader. Other nodes get few of them, because waking costs an idle node
-//! more than anything else.
+//! Ticks for the duties of a leader. Other nodes, and duties without work, get few of them, because
+//! waking costs an idle node more than anything else.
 
 use std::time::Duration;
 
 use switchboard_runtime::clock;
 use tokio::sync::watch;
 
-/// Period of the ticks while this node does not lead.
-const FOLLOWER_PERIOD: Duration = Duration::from_secs(1);
+use crate::changes::hub::Position;
 
-/// Ticks of one duty.
+/// Ticks of a duty that watches the time.
 #[derive(Debug)]
 pub(crate) struct LeaderTicks {
     pub(super) leads: watch::Receiver<bool>,
     pub(super) period: Duration,
+}
+
+/// Turns of a duty whose work follows from the state.
+#[derive(Debug)]
+pub(crate) struct LeaderTurns {
+    pub(super) ticks: LeaderTicks,
+    pub(super) applied: watch::Receiver<Position>,
 }
 
 impl LeaderTicks {
@@ -22,12 +28,33 @@ impl LeaderTicks {
         let period = if *self.leads.borrow() {
             self.period
         } else {
-            FOLLOWER_PERIOD
+            clock::REST_PERIOD
         };
 
         tokio::select! {
             () = clock::tick(period) => {}
             Ok(()) = self.leads.changed() => {}
+        }
+    }
+}
+
+impl LeaderTurns {
+    /// Waits for the next turn. A leader without work rests until an entry is applied.
+    pub(crate) async fn next(&mut self, has_work: bool) {
+        let leads = *self.ticks.leads.borrow();
+        if has_work || !leads || self.rest().await {
+            self.ticks.next().await;
+        }
+        self.applied.mark_unchanged();
+    }
+
+    /// Returns whether an entry has ended the rest.
+    async fn rest(&mut self) -> bool {
+        tokio::select! {
+            biased;
+            Ok(()) = self.ticks.leads.changed() => false,
+            Ok(()) = self.applied.changed() => true,
+            () = clock::rest_tick() => false,
         }
     }
 }

@@ -26,7 +26,7 @@ use super::apply_rate::ApplyRate;
 use super::url_cipher::UrlCipher;
 use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::files::SegmentFiles;
-use crate::changes::hub::WatchHub;
+use crate::changes::hub::{Position, WatchHub};
 use crate::ends::Ends;
 use crate::ends::servers::EndCandidates;
 use crate::metrics::OpMetrics;
@@ -222,6 +222,11 @@ impl ReplicatedDirectory {
                 unstored.insert(app, outbox);
             }
         }
+    }
+
+    /// Subscribes to all applied entries.
+    pub(crate) fn positions(&self) -> watch::Receiver<Position> {
+        self.hub.follow()
     }
 
     /// Subscribes to the ends of sessions.

@@ -83,10 +83,10 @@ impl Webhooks {
         let mut tasks = JoinSet::new();
         let mut senders = BTreeMap::<Revision, AbortHandle>::new();
         let mut leadership = None;
-        let mut ticks = self.leases.ticks(TICK);
+        let mut turns = self.leases.turns(TICK, &self.state);
 
         loop {
-            ticks.next().await;
+            turns.next(false).await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
                 // Another leader may have sent these changes since, so these senders are out of

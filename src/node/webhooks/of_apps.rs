@@ -61,10 +61,11 @@ impl AppWebhooks {
         let mut senders = Senders::new();
         let mut report = Deadline::after(Duration::ZERO);
         let mut dropped = BTreeMap::new();
-        let mut ticks = self.leases.ticks(TICK);
+        let mut has_waiting = false;
+        let mut turns = self.leases.turns(TICK, &self.format_upgrade.state);
 
         loop {
-            ticks.next().await;
+            turns.next(has_waiting).await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
                 // Another leader may have posted since, so the senders restart from the log.
@@ -73,6 +74,7 @@ impl AppWebhooks {
             }
 
             let waiting = self.waiting(&mut dropped, leadership.is_some());
+            has_waiting = !waiting.is_empty();
             senders.retain(|app, _| waiting.contains_key(app));
             if leadership.is_none() {
                 continue;

@@ -17,9 +17,9 @@ use switchboard_deadline::Deadline;
 use switchboard_runtime::net::Stream;
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::{PeerName, PeerRole, PeerTls};
-use switchboard_runtime::random;
+use switchboard_runtime::{clock, random};
 use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::greeting::{HTTP_PREAMBLE, OutgoingLink, check_accepted, check_peer, send_hello};
 use super::names::Names;
@@ -161,7 +161,7 @@ impl Routes {
         loop {
             let nodes = self.known().nodes.clone();
             self.names.refresh(&[nodes, others()].concat());
-            sleep(NAMES_EVERY).await;
+            clock::tick(NAMES_EVERY).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use switchboard_runtime::clock;
 use tokio::time::{Instant, sleep};
 
 /// Longest wait for the first line on stdout. In a healthy cluster a process is ready earlier, so
@@ -57,7 +58,11 @@ pub(super) async fn report_readiness<E: Display>(
             None => {}
         }
 
-        sleep(check_interval(printed == Some(true))).await;
+        if is_ready {
+            clock::rest_tick().await;
+        } else {
+            sleep(check_interval(printed == Some(true))).await;
+        }
     }
 }
 

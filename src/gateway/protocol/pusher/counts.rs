@@ -10,7 +10,7 @@ use switchboard_api::pusher::counts::subscribers;
 use switchboard_api::pusher::names::ChannelKind;
 use switchboard_directory::{App, AppEvent, scope};
 use switchboard_push::view::{NameChanges, TopicSessions, View};
-use switchboard_runtime::random;
+use switchboard_runtime::{clock, random};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +37,11 @@ pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
         let mut counts = Counts::new();
         let mut pins = Vec::new();
         loop {
-            sleep(random::jittered(EVERY, 0.1)).await;
+            if counts.is_empty() {
+                clock::rest_tick().await;
+            } else {
+                sleep(random::jittered(EVERY, 0.1)).await;
+            }
             counts = count(&pusher, &counts, &mut pins).await;
         }
     };
