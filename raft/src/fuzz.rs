@@ -70,7 +70,7 @@ fn is_message(kind: u8, frame: &[u8]) -> bool {
         3 => reads_back::<AppendAnswer>(frame) || reads_back::<FollowerAnswer>(frame),
         4 => reads_back::<Request<VoteMessage>>(frame),
         5 => reads_back::<Answer<VoteMessage>>(frame),
-        6 => reads_back::<Answer<ReadMessage>>(frame),
+        6 => reads_back::<Answer<ReadMessage>>(frame) || reads_back::<Request<ReadMessage>>(frame),
         7 => reads_back::<SnapshotHead>(frame),
         8 => reads_back::<SnapshotAnswer>(frame),
         9 => reads_back::<Request<FoundingMessage>>(frame),

@@ -24,8 +24,8 @@ use crate::membership_version::{Generation, MembershipVersion};
 use crate::net::discovery::{Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::{
     AppendAnswer, AppendMessage, FollowerAnswer, FoundingAnswer, FoundingMessage, Greeting, Hello,
-    JoinAnswer, Purpose, ReadAnswer, Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer,
-    VoteMessage,
+    JoinAnswer, Purpose, ReadAnswer, ReadMessage, Refusal, SnapshotAnswer, SnapshotHead,
+    VoteAnswer, VoteMessage,
 };
 use crate::settings::{Addresses, Formats, LogEngine};
 use crate::snapshot::{BlockReader, BlockWriter, Head};
@@ -303,6 +303,10 @@ fn messages_of_version_1_keep_their_form() {
         &refusals.map(|refusal| VoteAnswer::Transfer(Err(refusal))),
     );
 
+    check(
+        "read-5.hex",
+        &[None, Some(vote)].map(|vote| ReadMessage { vote }),
+    );
     check(
         "read-answer-1.hex",
         &[

@@ -4,7 +4,9 @@
 //! The leader confirms by a round of heartbeats that it still leads; no clock is trusted. Readers
 //! share rounds: those that arrive during one round share the next. A reader never joins a round
 //! that began before its request, because that round may miss a write that was acknowledged in
-//! between.
+//! between. Among three voters, a follower's request can replace the heartbeats: see [`pair`].
+
+mod pair;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::apply::{OpenRaft, Progress};
 use crate::counters::{ReplicaCounters, count};
-use crate::entry::MemberRecord;
+use crate::entry::{MemberRecord, Vote};
 use crate::leadership::leader_of;
 use crate::net::frame::{ReadAnswer, ReadMessage};
 use crate::net::link::{Destination, LinkPool};
@@ -65,10 +67,21 @@ type Round = Result<u64, RoundError>;
 /// Rounds that this member runs as the leader.
 #[derive(Clone)]
 pub(crate) struct LocalRounds {
+    raft: OpenRaft,
     waiting: mpsc::Sender<oneshot::Sender<Round>>,
 }
 
 impl LocalRounds {
+    /// Like [`Self::confirm`], for another member, which had this vote after its readers asked.
+    pub(crate) async fn confirm_for(&self, follower: NodeId, vote: Option<Vote>) -> Round {
+        if let Some(vote) = vote
+            && let Some(index) = pair::confirm(&self.raft, follower, vote).await
+        {
+            return Ok(index);
+        }
+        self.confirm().await
+    }
+
     /// Index that a round confirms which begins after this call. It may not be applied here yet.
     pub(crate) async fn confirm(&self) -> Round {
         let (to, answer) = oneshot::channel();
@@ -131,7 +144,10 @@ impl Reads {
         let limits = &member.limits;
         let (to_local, local_readers) = mpsc::channel(limits.reads_waiting);
         let (waiting, readers) = mpsc::channel(limits.reads_waiting);
-        let local = LocalRounds { waiting: to_local };
+        let local = LocalRounds {
+            raft: raft.clone(),
+            waiting: to_local,
+        };
         let within = limits.read_within;
 
         let leader = raft.clone();
@@ -246,8 +262,11 @@ impl Rounds {
         }
 
         let to = Destination::member(id, &record);
+        let request = ReadMessage {
+            vote: self.member.elections.reliable_vote(),
+        };
         let answer = tokio::select! {
-            answer = self.links.call(&self.member, &to, ReadMessage, deadline.left()) => answer,
+            answer = self.links.call(&self.member, &to, request, deadline.left()) => answer,
             // The former leader may be frozen or cut off, and never answer.
             () = self.replaced(id) => return Err(RoundError::NotLeader),
         };

@@ -12,6 +12,8 @@ mod loads;
 #[cfg(feature = "simulation")]
 mod outages;
 #[cfg(feature = "simulation")]
+mod reads;
+#[cfg(feature = "simulation")]
 mod safeguards;
 
 use std::collections::BTreeMap;

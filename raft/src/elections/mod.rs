@@ -163,6 +163,11 @@ impl Elections {
         self.heartbeats_paused.load(Relaxed)
     }
 
+    /// Latest vote of this member, unless its data may be an old copy that lacks a later one.
+    pub(crate) fn reliable_vote(&self) -> Option<Vote> {
+        self.log.vote().filter(|_| self.is_cleared())
+    }
+
     /// Whether this member has voted for a later leader than the one of `vote`.
     pub(crate) fn is_superseded(&self, vote: Vote) -> bool {
         self.log

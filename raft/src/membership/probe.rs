@@ -79,7 +79,7 @@ async fn probe_earlier_release(members: &Members, address: &str) -> Result<Findi
         let is_learner = group.voter_ids().all(|voter| voter != id);
         if is_learner {
             let to = Destination::member(id, record);
-            let answer = links.call(local, &to, ReadMessage, within).await;
+            let answer = links.call(local, &to, ReadMessage::default(), within).await;
             let leads = matches!(answer, Ok(ReadAnswer::Index(_) | ReadAnswer::NoQuorum));
             if leads {
                 return Ok(later_members());

@@ -43,13 +43,15 @@ pub const PREAMBLE: &[u8; 5] = b"SWBR\x01";
 /// Format of a hello. It is raised only if the fields that lead to a common version change.
 const HELLO_FORMAT: u8 = 2;
 /// Oldest and newest version of the messages after the greeting that this crate speaks.
-pub(crate) const SPEAKS: (u8, u8) = (1, 4);
+pub(crate) const SPEAKS: (u8, u8) = (1, 5);
 /// From this version on the acceptor's [`Formats`] follow its welcome.
 pub(crate) const SENDS_FORMATS: u8 = 2;
 /// From this version on both ends tell their [`MembershipVersion`].
 pub(crate) const SENDS_MEMBERSHIP: u8 = 3;
 /// From this version on a [`FollowerAnswer`] takes the place of each [`AppendAnswer`].
 pub(crate) const SENDS_LOADING: u8 = 4;
+/// From this version on a [`ReadMessage`] takes the place of each [`EarlierReadMessage`].
+pub(crate) const SENDS_VOTE: u8 = 5;
 
 pub(crate) type FramedStream = Framed<Box<dyn Stream>, LengthDelimitedCodec>;
 
@@ -73,6 +75,11 @@ impl<C: Call> Message for Answer<C> {}
 pub(crate) trait Call: Serialize + DeserializeOwned {
     const PURPOSE: Purpose;
     type Answer: Serialize + DeserializeOwned;
+
+    /// Frame of this request for a stream of a version.
+    fn request(self, number: u64, _version: u8) -> io::Result<Bytes> {
+        encode(&Request { number, body: self })
+    }
 }
 
 impl Call for VoteMessage {
@@ -81,6 +88,19 @@ impl Call for VoteMessage {
 }
 
 impl Call for ReadMessage {
+    const PURPOSE: Purpose = Purpose::Read;
+    type Answer = ReadAnswer;
+
+    fn request(self, number: u64, version: u8) -> io::Result<Bytes> {
+        if version >= SENDS_VOTE {
+            encode(&Request { number, body: self })
+        } else {
+            EarlierReadMessage.request(number, version)
+        }
+    }
+}
+
+impl Call for EarlierReadMessage {
     const PURPOSE: Purpose = Purpose::Read;
     type Answer = ReadAnswer;
 }
@@ -325,8 +345,16 @@ pub(crate) enum VoteAnswer {
 }
 
 /// Request for `Read`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ReadMessage {
+    /// Vote of the connector after its readers have asked, if the acceptor may rely on it.
+    #[serde(with = "layout")]
+    pub(crate) vote: Option<Vote>,
+}
+
+/// Request for `Read` before [`SENDS_VOTE`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReadMessage;
+pub(crate) struct EarlierReadMessage;
 
 /// Answer for `Read`: the index up to which a reader must have applied, or the reason why there is
 /// none.

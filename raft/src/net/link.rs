@@ -12,9 +12,7 @@ use tokio::time::Instant;
 
 use super::decoder::Decoder;
 use super::discovery::ANY_NODE;
-use super::frame::{
-    self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request,
-};
+use super::frame::{self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal};
 use super::local_member::LocalMember;
 use crate::entry::MemberRecord;
 use crate::membership_version::MembershipVersion;
@@ -259,9 +257,7 @@ impl Link {
     ) -> io::Result<C::Answer> {
         let number = self.next;
         self.next += 1;
-        self.wire
-            .send(frame::encode(&Request { number, body })?)
-            .await?;
+        self.wire.send(body.request(number, self.version)?).await?;
 
         loop {
             let answer: Answer<C> = decoder.next(&mut self.wire).await?;

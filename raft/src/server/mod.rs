@@ -30,9 +30,9 @@ use crate::membership::discovery::Discovery;
 use crate::membership::old_copy::OldCopyDetector;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
-    self, Answer, AppendAnswer, AppendMessage, Call, FollowerAnswer, FoundingMessage, FramedStream,
-    Greeting, Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage, Refusal, Request,
-    SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, Call, EarlierReadMessage, FollowerAnswer,
+    FoundingMessage, FramedStream, Greeting, Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage,
+    Refusal, Request, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
 };
 use crate::net::local_member::LocalMember;
 use crate::net::transfer;
@@ -168,7 +168,7 @@ impl Server {
                     .await
             }
             Purpose::Vote => self.serve_votes(wire, &hello).await,
-            Purpose::Read => self.serve_reads(wire, hello.from).await,
+            Purpose::Read => self.serve_reads(wire, hello.from, version).await,
             Purpose::Snapshot => self.serve_snapshots(wire).await,
             Purpose::Founding => self.serve_founding(wire, &hello).await,
             Purpose::Join => self.serve_join(wire).await,
@@ -353,13 +353,18 @@ impl Server {
         Ok(())
     }
 
-    async fn serve_reads(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
-        while let Some(request) = self.next_request::<ReadMessage>(&mut wire).await? {
+    async fn serve_reads(
+        &self,
+        mut wire: FramedStream,
+        from: NodeId,
+        version: u8,
+    ) -> io::Result<()> {
+        while let Some(request) = self.next_read(&mut wire, version).await? {
             if self.progress.was_removed(from) {
                 return Ok(());
             }
 
-            let answer = match self.rounds.confirm().await {
+            let answer = match self.rounds.confirm_for(from, request.body.vote).await {
                 Ok(index) => ReadAnswer::Index(index),
                 Err(RoundError::NotLeader) => ReadAnswer::NotLeader,
                 Err(RoundError::NoQuorum) => ReadAnswer::NoQuorum,
@@ -369,6 +374,22 @@ impl Server {
                 .await?;
         }
         Ok(())
+    }
+
+    async fn next_read(
+        &self,
+        wire: &mut FramedStream,
+        version: u8,
+    ) -> io::Result<Option<Request<ReadMessage>>> {
+        if version >= frame::SENDS_VOTE {
+            return self.next_request(wire).await;
+        }
+
+        let earlier = self.next_request::<EarlierReadMessage>(wire).await?;
+        Ok(earlier.map(|Request { number, .. }| Request {
+            number,
+            body: ReadMessage::default(),
+        }))
     }
 
     async fn serve_founding(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {

@@ -32,6 +32,12 @@ pub(super) const NEARBY: Plan = Plan {
     election: (ms(300), ms(600)),
 };
 
+/// Five members like those.
+pub(super) const FIVE: Plan = Plan {
+    members: 5,
+    ..NEARBY
+};
+
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }

@@ -74,7 +74,7 @@ async fn readers_share_rounds_and_write_no_entry() {
         assert!(reads.iter().all(Result::is_ok));
         let rounds = leader.counters().read_rounds - before.0;
         assert!(
-            (1..200).contains(&rounds),
+            rounds < 200,
             "{rounds} rounds for 1000 readers of node {id}"
         );
         assert_eq!(

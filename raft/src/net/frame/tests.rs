@@ -318,7 +318,10 @@ fn reads_and_questions_about_members_survive_a_round_trip() {
         Just(ReadAnswer::NotLeader),
         Just(ReadAnswer::NoQuorum)
     ];
-    call_round_trips(Just(()).prop_map(|()| ReadMessage), reads);
+    call_round_trips(
+        option::of(vote()).prop_map(|vote| ReadMessage { vote }),
+        reads,
+    );
     let founders = || btree_set(number(), 0..5);
     let answers = prop_oneof![
         (number(), addresses())
@@ -351,14 +354,12 @@ fn reads_and_questions_about_members_survive_a_round_trip() {
 
 #[test]
 fn a_call_is_its_number_and_then_its_body() {
-    assert_eq!(
-        encode(&Request {
-            number: 300,
-            body: ReadMessage
-        })
-        .unwrap(),
-        [0xac, 2][..]
-    );
+    let read = |version| {
+        let vote = Some(Vote::new_committed(7, 3));
+        ReadMessage { vote }.request(300, version).unwrap()
+    };
+    assert_eq!(read(SENDS_VOTE - 1), [0xac, 2][..]);
+    assert_eq!(read(SENDS_VOTE), [0xac, 2, 1, 7, 3, 1][..]);
     assert_eq!(
         encode(&Request {
             number: 300,
