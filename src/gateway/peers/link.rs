@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -102,6 +103,7 @@ pub(crate) async fn serve(
         bytes: EnteredBytes::default(),
     };
 
+    let has_open = &AtomicBool::new(false);
     let read = async move {
         let mut entering = FuturesUnordered::new();
         let mut finishing = FuturesUnordered::new();
@@ -119,6 +121,7 @@ pub(crate) async fn serve(
                 biased;
                 Some((places, answer)) = finishing.next() => {
                     arrivals.open -= places;
+                    has_open.store(!finishing.is_empty(), Ordering::Relaxed);
                     if let Some(to) = &answers && to.send(answer).await.is_err() {
                         answers = None;
                     }
@@ -162,7 +165,9 @@ pub(crate) async fn serve(
         ended
     };
 
-    let write = async move { framed::write_all(writer, &mut queue, WRITE_STALL).await };
+    let is_busy = || has_open.load(Ordering::Relaxed);
+    let write =
+        async move { framed::write_gathered(writer, &mut queue, WRITE_STALL, is_busy).await };
     let (read, written) = own_wakes::absorbing(pin!(join(read, write))).await;
     read.and(written)
 }

@@ -359,6 +359,15 @@ impl<A: TaggedAnswer> LinkState<A> {
         let _ = caller.send(Arrival { answer, next });
     }
 
+    /// Whether more than one request waits for its answer.
+    fn has_several_open(&self) -> bool {
+        let mut open = 0;
+        self.waiting.iter().any(|shard| {
+            open += shard.lock().len();
+            open > 1
+        })
+    }
+
     /// Marks the link as broken. Dropping the senders ends the wait of all callers.
     fn mark_broken(&self) {
         self.broken.store(true, Ordering::Release);
@@ -377,7 +386,8 @@ async fn write<Q, A: TaggedAnswer>(
     mut queue: mpsc::Receiver<Encoded<Q>>,
     shared: Arc<LinkState<A>>,
 ) {
-    if let Err(error) = framed::write_all(to, &mut queue, WRITE_STALL).await {
+    let is_busy = || shared.has_several_open();
+    if let Err(error) = framed::write_gathered(to, &mut queue, WRITE_STALL, is_busy).await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
     shared.mark_broken();

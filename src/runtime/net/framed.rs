@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::own_wakes;
 pub use frame::{DecodeError, Encoded, Frame, decode, encode};
 use frame::{HEARTBEAT, undecodable};
 
@@ -203,9 +204,20 @@ pub async fn write_out(to: &mut (impl AsyncWrite + Unpin), bytes: &mut BytesMut)
 /// Writes the frames of `queue` until it is closed, and gathers all waiting frames into one write.
 /// A write that takes longer than `stall` is an error: the other side does not read.
 pub async fn write_all<T>(
+    to: impl AsyncWrite + Unpin,
+    queue: &mut mpsc::Receiver<Encoded<T>>,
+    stall: Duration,
+) -> io::Result<()> {
+    write_gathered(to, queue, stall, || false).await
+}
+
+/// Like [`write_all`]. A woken writer runs before the other tasks, and would find a single frame.
+/// So while `is_busy`, these tasks get their turn before each write.
+pub async fn write_gathered<T>(
     mut to: impl AsyncWrite + Unpin,
     queue: &mut mpsc::Receiver<Encoded<T>>,
     stall: Duration,
+    is_busy: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut gathered = BytesMut::new();
     loop {
@@ -213,6 +225,11 @@ pub async fn write_all<T>(
             Ok(Some(first)) => gathered.put(&*first),
             Ok(None) => break,
             Err(_) => gathered.put(HEARTBEAT),
+        }
+
+        if is_busy() {
+            own_wakes::must_yield();
+            tokio::task::yield_now().await;
         }
         while gathered.len() < WRITE_BYTES_MAX {
             let Ok(more) = queue.try_recv() else { break };
@@ -237,6 +254,8 @@ pub async fn write_all<T>(
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     impl Frame for String {
@@ -249,6 +268,29 @@ mod tests {
         fn take_from(bytes: &[u8]) -> postcard::Result<(Self, &[u8])> {
             postcard::take_from_bytes(bytes)
         }
+    }
+
+    /// Sizes of the writes for a first frame, and for one that a ready task queues after it.
+    async fn writes_of_two_frames(is_busy: bool) -> Vec<usize> {
+        let (near, mut far) = tokio::io::duplex(1024);
+        let (queue, mut waiting) = mpsc::channel(2);
+        queue.try_send(encode(&String::from("a"))).unwrap();
+        let mut writer =
+            std::pin::pin!(write_gathered(near, &mut waiting, SILENCE_MAX, || is_busy));
+
+        let mut sizes = Vec::new();
+        for _ in 0..2 {
+            assert!((&mut writer).now_or_never().is_none());
+            sizes.extend(far.read(&mut [0; 100]).now_or_never().map(Result::unwrap));
+            queue.try_send(encode(&String::from("b"))).unwrap();
+        }
+        sizes
+    }
+
+    #[tokio::test]
+    async fn only_a_busy_writer_waits_for_the_frames_of_other_tasks() {
+        assert_eq!(writes_of_two_frames(false).await, [6, 6]);
+        assert_eq!(writes_of_two_frames(true).await, [12]);
     }
 
     #[tokio::test]
