@@ -23,9 +23,22 @@ use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, OfflineCauses, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::request::DirectoryRequest;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::open_batches::OpenBatches;
+
+/// Users of a lookup who are offline at one revision.
+pub type OfflineUsers = AtRevision<Vec<OfflineUser>>;
+
+/// User of a lookup who is offline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct OfflineUser {
+    /// Position among the users of the lookup.
+    pub position: usize,
+    /// Time of the last connection in ms since 1970, if it is still retained.
+    pub last_seen: Option<u64>,
+}
 
 /// Operations that the HTTP API needs. Directory nodes and gateways implement them.
 pub trait Backend: Send + Sync + 'static {
@@ -145,6 +158,12 @@ pub trait Backend: Send + Sync + 'static {
         user: &'a str,
         revision: Revision,
     ) -> BoxFuture<'a, Result<History, FeedError>>;
+
+    /// Asks the next linearizable read of the view which of these users are offline, and since
+    /// when. The answer arrives before that read ends, or never. `None` if nothing is asked.
+    fn offline_at_next_read(&self, _users: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
+        None
+    }
 
     /// Time of the last connection of each user, in milliseconds since 1970. All of these users are
     /// offline at `revision`.

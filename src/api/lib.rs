@@ -64,7 +64,7 @@ pub use switchboard_runtime::signature;
 
 pub use backend::{
     Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History,
-    StateError, StateHashRequest, TopicsRequest,
+    OfflineUser, OfflineUsers, StateError, StateHashRequest, TopicsRequest,
 };
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};
 pub use middleware::access::TrustedProcess;

@@ -29,11 +29,11 @@ use switchboard_wire::peer::{
     MembershipPage, TargetStatus,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::{
-    Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError,
-    TopicsRequest,
+    Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, OfflineUsers,
+    StateError, TopicsRequest,
 };
 
 /// Settings that change the behaviour of the backend.
@@ -59,6 +59,8 @@ pub(super) struct BackendOverrides {
     pub(super) history: Vec<(&'static str, &'static str)>,
     /// Users with the time of their last connection.
     pub(super) last_seen: Vec<(&'static str, u64)>,
+    /// Answer that comes with the next read.
+    pub(super) offline_at_read: Option<OfflineUsers>,
     /// Answer to forwarded requests; if empty, the answer is the path. If set, the process is a
     /// gateway.
     pub(super) passed_on: Option<&'static str>,
@@ -850,6 +852,13 @@ impl Backend for TestBackend {
                 causes: None,
             })
         })
+    }
+
+    fn offline_at_next_read(&self, _: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
+        let offline = self.overrides.lock().unwrap().offline_at_read.clone()?;
+        let (answer, answered) = oneshot::channel();
+        answer.send(offline).unwrap();
+        Some(answered)
     }
 
     fn last_seen<'a>(

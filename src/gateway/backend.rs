@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
-    Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History, OpenBatches,
+    Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History, OfflineUsers, OpenBatches,
 };
 use switchboard_directory::{
     ApiKey, Apps, Epoch, KeyHash, MemberRules, Members, Revision, Session,
@@ -24,7 +24,7 @@ use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::request::DirectoryRequest;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::delivery::Deliveries;
@@ -238,6 +238,10 @@ impl Backend for GatewayBackend {
         revision: Revision,
     ) -> BoxFuture<'a, Result<History, FeedError>> {
         Box::pin(async move { feed::history(&self.directory, &self.nodes, user, revision).await })
+    }
+
+    fn offline_at_next_read(&self, users: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
+        self.peers.replica.offline_at_next_read(users)
     }
 
     fn last_seen<'a>(

@@ -11,10 +11,11 @@ use tokio::task::JoinSet;
 
 use super::Directory;
 use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
-use switchboard_wire::pages::{NodeFrame, PackedPage, WatcherFrame, WithPages};
+use switchboard_wire::pages::PackedPage;
 use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
 use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
+use switchboard_wire::watch_frames::{Extended, LastSeenAnswer, NodeFrame, WatcherFrame};
 
 /// Requests that wait for the writer.
 const REQUESTS_MAX: usize = 256;
@@ -47,6 +48,8 @@ pub enum WatchItem {
     Answer(WatchAnswer),
     /// Page of a load.
     Page(PackedPage),
+    /// Answer to a stamp with users.
+    LastSeen(LastSeenAnswer),
 }
 
 /// Sender of stamps from the watcher's clock, which the node echoes, and of other requests.
@@ -75,7 +78,7 @@ impl Stamper {
     /// Sends a request, unless too many are waiting. Returns whether it is done with. A node of an
     /// earlier release gets only stamps.
     pub fn try_request(&self, request: &WatchRequest) -> bool {
-        self.try_frame(&WithPages::Other(request.clone()))
+        self.try_frame(&Extended::Other(request.clone()))
     }
 
     /// Like [`Self::try_request`], for any frame of a watcher.
@@ -91,7 +94,7 @@ impl Stamper {
             }
             (
                 Queue::Stamps(to),
-                WithPages::Other(WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)),
+                Extended::Other(WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)),
             ) => to.try_send(framed::encode(&Stamp(*stamp))).is_ok(),
             (Queue::Stamps(_), _) => true,
         }
@@ -204,7 +207,7 @@ impl WatchStream {
                     .reader
                     .expect()
                     .await
-                    .map(|EarlierWatchMessage(message)| WithPages::Other(message)),
+                    .map(|EarlierWatchMessage(message)| Extended::Other(message)),
             };
             if let Err(error) = &read {
                 self.directory.trouble().note(&self.node, error.into());
@@ -227,7 +230,7 @@ impl WatchStream {
                 _ => self
                     .reader
                     .buffered()?
-                    .map(|EarlierWatchMessage(message)| WithPages::Other(message)),
+                    .map(|EarlierWatchMessage(message)| Extended::Other(message)),
             };
             let Some(message) = message else {
                 return Ok(None);
@@ -242,15 +245,16 @@ impl WatchStream {
     /// the client instead.
     fn take(&mut self, frame: NodeFrame) -> Option<WatchItem> {
         // The first frame of another kind ends the list of all revocations.
-        if let WithPages::Other(WatchMessage::Revocations(revocations)) = &frame {
+        if let Extended::Other(WatchMessage::Revocations(revocations)) = &frame {
             self.lists_revocations |= revocations.anew;
         } else if std::mem::take(&mut self.lists_revocations) {
             self.directory.revoked().end_list();
         }
 
         let message = match frame {
-            WithPages::Other(message) => message,
-            WithPages::Page(page) => return Some(WatchItem::Page(page)),
+            Extended::Other(message) => message,
+            Extended::Page(page) => return Some(WatchItem::Page(page)),
+            Extended::LastSeen(answer) => return Some(WatchItem::LastSeen(answer)),
         };
         match message {
             WatchMessage::Directory(frame) => return Some(WatchItem::Frame(frame)),

@@ -102,6 +102,9 @@ pub mod trace;
 pub mod versions;
 #[cfg(feature = "directory")]
 pub mod watch;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod watch_frames;
 
 /// Path of release 0.3.0.
 #[cfg(feature = "directory")]

@@ -94,3 +94,6 @@ pub const OPEN_BATCHES: u8 = 16;
 
 /// First version in which a node sends packed pages, and several for one request.
 pub const PACKED_PAGES: u8 = 16;
+
+/// First version in which a stamp can ask when users were last seen.
+pub const LAST_SEEN_STAMPS: u8 = 16;

@@ -7,9 +7,9 @@ use switchboard_directory::{Members, Revision, scope};
 use switchboard_gateway::LoneReplica;
 use switchboard_node::LoneFilter;
 use switchboard_peer::WatchItem;
-use switchboard_wire::pages::WithPages;
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
 use switchboard_wire::versions::{PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
+use switchboard_wire::watch_frames::Extended;
 
 use super::log::{APP, CHANNELS, RandomLog, USERS};
 use super::{Coverage, LaggingNode};
@@ -162,13 +162,14 @@ impl ReplicaRun {
             return false;
         };
         let items: Vec<_> = match request {
-            WithPages::Other(request) => {
+            Extended::Other(request) => {
                 let answers = node
                     .node
                     .take(&mut watch.filter, request, log.rng.usize(1..4));
                 answers.into_iter().map(WatchItem::Answer).collect()
             }
-            WithPages::Page(request) => {
+            Extended::LastSeen(_) => unreachable!("the replica takes no stamp"),
+            Extended::Page(request) => {
                 let pages = node
                     .node
                     .pages(&mut watch.filter, request, log.rng.usize(1..40));

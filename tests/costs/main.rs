@@ -24,10 +24,11 @@ use switchboard::net::Listener;
 use switchboard::node::{self, LoneFilter, LoneNode, Node};
 use switchboard_peer::WatchItem;
 use switchboard_test_support::patience;
-use switchboard_wire::pages::{PageRequest, WithPages};
+use switchboard_wire::pages::PageRequest;
 use switchboard_wire::peer::WatchFrame;
 use switchboard_wire::versions::PACKED_PAGES;
 use switchboard_wire::watch::WatchRequest;
+use switchboard_wire::watch_frames::Extended;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
@@ -108,12 +109,13 @@ fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
 fn answer_all(node: &LoneNode, filter: &mut LoneFilter, replica: &mut LoneReplica) {
     while let Some(request) = replica.next_request() {
         match request {
-            WithPages::Other(request) => {
+            Extended::Other(request) => {
                 for answer in node.take(filter, request, usize::MAX) {
                     assert!(replica.take(WatchItem::Answer(answer)));
                 }
             }
-            WithPages::Page(request) => {
+            Extended::LastSeen(_) => unreachable!("nobody looks a user up"),
+            Extended::Page(request) => {
                 // One page at a time, as a node sends them.
                 for start in (0..request.pages).map(|n| request.start.clone().filter(|_| n == 0)) {
                     for page in node.pages(filter, PageRequest { start, pages: 1 }, 64 << 10) {

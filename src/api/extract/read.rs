@@ -67,6 +67,11 @@ impl Freshness {
         self.cached
     }
 
+    /// Whether a revision is as new as the caller demands.
+    pub(crate) fn accepts(&self, revision: Revision) -> bool {
+        self.min_revision.is_none_or(|min| revision >= min)
+    }
+
     /// Maximum wait for the answer.
     pub(crate) fn within(&self) -> Duration {
         self.within

@@ -149,12 +149,11 @@ async fn of_topic(
     Ok(read.headers.json(StatusCode::OK, &list))
 }
 
-/// JSON of a connection inside the body of its user.
-pub(crate) fn body(found: &LocatedConnection) -> ConnectionBody {
+fn body_with_user(found: &LocatedConnection) -> ConnectionBody {
     let connection = &found.connection;
     ConnectionBody {
         id: found.id.to_string(),
-        user: None,
+        user: Some(scope::bare(&connection.user).to_owned()),
         gateway: found.session.gateway.to_string(),
         epoch: found.id.epoch,
         granted: connection.granted,
@@ -163,13 +162,6 @@ pub(crate) fn body(found: &LocatedConnection) -> ConnectionBody {
         remote: connection.remote.as_deref().map(str::to_owned),
         meta: meta(connection.meta.as_deref()),
         meta_version: connection.meta_version,
-    }
-}
-
-fn body_with_user(found: &LocatedConnection) -> ConnectionBody {
-    ConnectionBody {
-        user: Some(scope::bare(&found.connection.user).to_owned()),
-        ..body(found)
     }
 }
 

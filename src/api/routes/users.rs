@@ -1,29 +1,28 @@
 //! Routes for looking up users.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+mod found;
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
+use switchboard_directory::Directory;
 use switchboard_directory::Role;
-use switchboard_directory::{Directory, Revision, scope};
-use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
-use switchboard_runtime::clock;
+use switchboard_push::view::AtRevision;
 use switchboard_wire::http::{
     ErrorCode, HistoryBody, HistoryReport, LastEnd, OfflineCauses, UserBody, UsersBody, UsersQuery,
 };
 
-use super::{bans, connections, logout};
+use super::{bans, logout};
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
-use crate::{Api, Backend, Error, History};
+use crate::{Api, Error, History};
+use found::FoundUsers;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -87,12 +86,10 @@ async fn get(
 ) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let view = api.backend.view();
 
-    let found = fresh.read_found(view, view.user(&user)).await?;
-    let mut body = body(&user, &found.value, found.revision);
-    add_last_seen(&*api.backend, &tenant, &fresh, [&mut body], found.revision).await;
-    Ok(found.headers.json(StatusCode::OK, &body))
+    let users = [user];
+    let found = found::find(&*api.backend, &fresh, &users).await?;
+    Ok(found.headers.json(StatusCode::OK, &found.value[0]))
 }
 
 /// `HEAD /v1/users/{user}`
@@ -123,7 +120,6 @@ async fn lookup(
     request: Request,
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let view = api.backend.view();
 
     let UsersQuery { users } =
         request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
@@ -136,25 +132,18 @@ async fn lookup(
         return Err(Error::too_large(why).with_limit("lookup_users_max"));
     }
 
-    let users = caller.tenant.users(&users)?;
+    let mut users = caller.tenant.users(&users)?;
     for user in &users {
         caller.check_user(user)?;
     }
 
-    let found = fresh.read_found(view, look_all(view, users)).await?;
-    let mut users = found.value;
-    let revision = found.revision;
-    let newest = users.values().filter_map(|body| body.revision).max();
-    add_last_seen(
-        &*api.backend,
-        &caller.tenant,
-        &fresh,
-        users.values_mut(),
-        newest.unwrap_or(revision),
-    )
-    .await;
-
-    let body = UsersBody { users, revision };
+    users.sort_unstable();
+    users.dedup();
+    let found = found::find(&*api.backend, &fresh, &users).await?;
+    let body = FoundUsers {
+        users: &found.value,
+        revision: found.revision,
+    };
     Ok(found.headers.json(StatusCode::OK, &body))
 }
 
@@ -236,65 +225,5 @@ pub fn offline_causes(
         ban: banned.map(|banned| bans::body_of(user, banned.made, banned.ban)),
         logout: revoked.map(|(made, revocation)| logout::body_of(user, made, revocation)),
         last_end,
-    }
-}
-
-/// Adds the time of the last connection to the bodies of offline users.
-async fn add_last_seen<'a>(
-    backend: &dyn Backend,
-    tenant: &Tenant,
-    fresh: &Freshness,
-    bodies: impl IntoIterator<Item = &'a mut UserBody>,
-    revision: Revision,
-) {
-    let mut offline: Vec<&mut UserBody> = bodies.into_iter().filter(|body| !body.online).collect();
-    if offline.is_empty() {
-        return;
-    }
-
-    let stored: Vec<_> = offline
-        .iter()
-        .map(|body| tenant.stored(&body.user))
-        .collect();
-    let users: Vec<&str> = stored.iter().map(|user| &**user).collect();
-    let seen = backend.last_seen(&users, revision, fresh.is_cached()).await;
-
-    for (body, seen) in offline.iter_mut().zip(seen) {
-        body.last_seen = seen.map(clock::rfc3339);
-    }
-}
-
-/// Looks up several users. Each body has the revision of its own read. The revision of the whole
-/// answer is the oldest of them, which all bodies include.
-async fn look_all(
-    view: &dyn View,
-    users: Vec<Arc<str>>,
-) -> Result<AtRevision<BTreeMap<String, UserBody>>, FreshnessError> {
-    let now = view.revision();
-    let found = view
-        .users(&users.iter().map(|user| &**user).collect::<Vec<_>>())
-        .await?;
-
-    let bodies: BTreeMap<_, _> = users
-        .into_iter()
-        .zip(found)
-        .map(|(user, AtRevision { value, revision })| {
-            (scope::bare(&user).to_owned(), body(&user, &value, revision))
-        })
-        .collect();
-    let oldest = bodies.values().filter_map(|body| body.revision).min();
-    Ok(AtRevision {
-        value: bodies,
-        revision: oldest.unwrap_or(now),
-    })
-}
-
-fn body(user: &str, found: &[LocatedConnection], revision: Revision) -> UserBody {
-    UserBody {
-        user: scope::bare(user).to_owned(),
-        online: !found.is_empty(),
-        connections: found.iter().map(connections::body).collect(),
-        last_seen: None,
-        revision: Some(revision),
     }
 }

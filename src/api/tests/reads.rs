@@ -393,6 +393,53 @@ async fn a_history_is_told_as_far_back_as_it_goes() {
 }
 
 #[tokio::test]
+async fn a_last_close_that_comes_with_the_read_has_the_revision_of_that_read() {
+    let api = Api::start().await;
+    let (session, _) = api.session("gw").await;
+    api.register(&session, &["here"]).await;
+    let revision = api.get("/v1/users/gone").await.json()["revision"].clone();
+    let earlier = revision.as_u64().unwrap() - 1;
+    api.backend.configure(|overrides| {
+        let value = vec![crate::OfflineUser {
+            position: 0,
+            last_seen: Some(1000),
+        }];
+        overrides.offline_at_read = Some(crate::OfflineUsers {
+            value,
+            revision: earlier,
+        });
+        overrides.last_seen = vec![("gone", 2000)];
+    });
+
+    let found = async |path: &str| {
+        let body = api.get(&format!("/v1/users/{path}")).await.json();
+        json!([body["last_seen"], body["revision"]])
+    };
+    assert_eq!(
+        found("gone").await,
+        json!(["1970-01-01T00:00:01.000Z", earlier])
+    );
+    assert_eq!(found("here").await, json!([null, revision]));
+    assert_eq!(
+        found(&format!("gone?min_revision={revision}")).await,
+        json!(["1970-01-01T00:00:02.000Z", revision])
+    );
+}
+
+#[tokio::test]
+async fn a_lookup_has_each_user_once_in_the_form_of_the_released_type() {
+    let api = Api::start().await;
+    let (session, _) = api.session("gw").await;
+    api.register(&session, &["b\"ö", "a"]).await;
+
+    let users = json!({"users": ["c", "b\"ö", "a", "c"]});
+    let answer = api.post("/v1/users:lookup", users).await;
+    let released: switchboard_wire::http::UsersBody = serde_json::from_slice(&answer.body).unwrap();
+    assert_eq!(released.users.len(), 3);
+    assert_eq!(answer.body, serde_json::to_vec(&released).unwrap());
+}
+
+#[tokio::test]
 async fn who_is_offline_was_last_seen_then_as_far_as_that_is_known() {
     let api = Api::start().await;
     let (session, _) = api.session("gw").await;

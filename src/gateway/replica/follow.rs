@@ -14,11 +14,15 @@ use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Need};
 use switchboard_runtime::limit::Limit;
-use switchboard_wire::pages::{LoadPosition, PackedPage, PageKind, WatcherFrame, WithPages};
+use switchboard_wire::pages::{LoadPosition, PackedPage, PageKind};
 use switchboard_wire::peer::{FoundUser, FoundUsers, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
+use switchboard_wire::versions::{LAST_SEEN_STAMPS, PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{TopicList, WatchAnswer, WatchRequest};
+use switchboard_wire::watch_frames::{
+    Extended, LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, WatcherFrame,
+};
 
+use super::last_seen::Questions;
 use super::lookups::{FoundTopics, LOOKUP_NAMES_MAX, Lookup};
 use super::page_window::PageWindow;
 use super::requests::in_requests;
@@ -77,8 +81,9 @@ pub(super) struct WatchFollower {
     pub(super) outgoing: Outgoing,
     /// Load of a full replica, from a node with packed pages.
     pages: Option<PageWindow>,
-    /// Stamps and lookups without an answer, in order.
+    /// Stamps, their questions and lookups without an answer, in order.
     stamps: VecDeque<u64>,
+    questions: VecDeque<Questions>,
     lookups: VecDeque<Lookup>,
     /// Parts of the answer to the oldest lookup so far.
     found: TopicList,
@@ -91,11 +96,11 @@ pub(super) struct Outgoing(pub(super) VecDeque<WatcherFrame>);
 
 impl Outgoing {
     fn push_back(&mut self, request: WatchRequest) {
-        self.0.push_back(WithPages::Other(request));
+        self.0.push_back(Extended::Other(request));
     }
 
     fn extend(&mut self, requests: impl IntoIterator<Item = WatchRequest>) {
-        self.0.extend(requests.into_iter().map(WithPages::Other));
+        self.0.extend(requests.into_iter().map(Extended::Other));
     }
 }
 
@@ -116,6 +121,7 @@ impl WatchFollower {
             outgoing: Outgoing::default(),
             pages: None,
             stamps: VecDeque::new(),
+            questions: VecDeque::new(),
             lookups: VecDeque::new(),
             found: Vec::new(),
             on_news: None,
@@ -138,6 +144,7 @@ impl WatchFollower {
         self.outgoing.0.clear();
         self.pages = None;
         self.stamps.clear();
+        self.questions.clear();
         self.found.clear();
         // The next node gets the lookups that the last one has not answered.
         for lookup in self.lookups.drain(..) {
@@ -238,7 +245,19 @@ impl WatchFollower {
             return self.outgoing.push_back(WatchRequest::IdleStamp(stamp));
         }
 
-        self.outgoing.push_back(WatchRequest::Stamp(stamp));
+        // A reader queues its questions first, and then waits for a later stamp.
+        let has_room =
+            self.version >= LAST_SEEN_STAMPS && self.questions.len() < LAST_SEEN_UNDER_WAY;
+        if let Some(questions) = self.replica.last_seen.take().filter(|_| has_room) {
+            let users = questions.users.clone();
+            self.outgoing
+                .0
+                .push_back(Extended::LastSeen(LastSeenRequest { stamp, users }));
+            self.questions.push_back(questions);
+        } else {
+            self.outgoing.push_back(WatchRequest::Stamp(stamp));
+        }
+
         self.stamps.push_back(stamp);
         // Without a quorum no stamp comes back, and only the newest ones matter.
         if self.stamps.len() > 2 * STAMPS_UNDER_WAY {
@@ -253,7 +272,7 @@ impl WatchFollower {
         if let Some(window) = &mut self.pages
             && let Some(request) = window.fill(Duration::from_nanos(self.replica.now()))
         {
-            self.outgoing.0.push_back(WithPages::Page(request));
+            self.outgoing.0.push_back(Extended::Page(request));
         }
 
         if self.snapshot.is_none() {
@@ -302,6 +321,7 @@ impl WatchFollower {
         match item {
             WatchItem::Frame(frame) => return self.take_frame(frame),
             WatchItem::Page(page) => return self.take_page(&page),
+            WatchItem::LastSeen(answer) => self.take_last_seen(answer),
             WatchItem::Answer(WatchAnswer::Page {
                 revision,
                 connections,
@@ -362,6 +382,18 @@ impl WatchFollower {
             }
         }
         Ok(())
+    }
+
+    fn take_last_seen(&mut self, answer: LastSeenAnswer) {
+        self.writer().advance(answer.revision);
+        self.show_if_newer();
+
+        // While a snapshot is built aside, the answer is not about the shown state.
+        if let Some(questions) = self.questions.pop_front()
+            && self.aside.is_none()
+        {
+            questions.answer(answer, &self.shown.store);
+        }
     }
 
     fn take_page(&mut self, page: &PackedPage) -> Result<(), WatchEnd> {

@@ -14,6 +14,7 @@
 
 mod follow;
 mod health;
+mod last_seen;
 mod lookups;
 mod lru;
 mod page_window;
@@ -39,6 +40,7 @@ use tokio::time::Instant;
 
 pub(super) use follow::WatchNews;
 use health::ReplicaHealth;
+use last_seen::LastSeenQueue;
 use requests::PendingRequests;
 use store::{Store, Writer};
 #[cfg(any(test, feature = "testing"))]
@@ -88,6 +90,7 @@ pub struct Replica {
     last_echo: AtomicU64,
     /// Notified when a reader needs a new stamp.
     wanted: Notify,
+    last_seen: LastSeenQueue,
     requests: Arc<PendingRequests>,
     /// Number of users, and of topics, that a partial replica may hold.
     users_max: Option<usize>,
@@ -130,6 +133,7 @@ impl Replica {
             echoed: watch::Sender::new(0),
             last_echo: AtomicU64::new(0),
             wanted: Notify::new(),
+            last_seen: LastSeenQueue::default(),
             requests,
             users_max,
             health: ReplicaHealth::default(),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use switchboard_directory::{Connection, ConnectionId, Epoch, Members, Revision};
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Drains, NameChanges, Need, View};
-use switchboard_wire::pages::WatcherFrame;
 use switchboard_wire::peer::{WatchFrom, Who};
+use switchboard_wire::watch_frames::WatcherFrame;
 use tokio::sync::oneshot;
 
 use super::Replica;

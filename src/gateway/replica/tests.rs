@@ -10,6 +10,9 @@ use switchboard_directory::{
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{FreshnessError, SessionLoad, View};
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
+use switchboard_wire::versions::LAST_SEEN_STAMPS;
+use switchboard_wire::watch_frames::{Extended, LastSeenAnswer};
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Replica;
 use super::follow::{WatchEnd, WatchFollower};
@@ -311,6 +314,73 @@ fn what_was_applied_before_is_not_applied_again() {
     take_all(&mut follower, world.snapshot());
     take_all(&mut follower, frames);
     world.check(&replica, "nothing twice");
+}
+
+#[test]
+fn a_stamp_asks_for_the_offline_users_and_answers_for_those_who_stay_so() {
+    let users = Vec::from_iter((0..USERS).map(|n| Arc::from(format!("u-{n}"))));
+    let mut changed = 0;
+
+    for seed in 1..30 {
+        let mut world = RandomDirectory::new(seed);
+        for _ in 0..5 {
+            world.step();
+        }
+        let (replica, mut follower) = replica();
+        take_all(&mut follower, world.snapshot());
+        follower.begin();
+        follower.open(LAST_SEEN_STAMPS).unwrap();
+
+        let mut answers = [&users[..], &users[2..]].map(|some| replica.offline_at_next_read(some));
+        follower.stamp(true);
+        let Some(Extended::LastSeen(request)) = follower.outgoing.0.pop_back() else {
+            panic!("the stamp has no users");
+        };
+        let is_offline =
+            |world: &RandomDirectory, user| world.directory.connections_of(user).is_empty();
+        assert!(request.users.iter().all(|user| is_offline(&world, user)));
+
+        take_all(&mut follower, (0..3).map(|_| world.step()).collect());
+        let time_of = |user: &str| user["u-".len()..].parse().ok();
+        let answer = LastSeenAnswer {
+            revision: world.directory.revision(),
+            times: request.users.iter().map(|user| time_of(user)).collect(),
+        };
+        follower.take(WatchItem::LastSeen(answer)).unwrap();
+
+        for (some, answer) in [&users[..], &users[2..]].into_iter().zip(&mut answers) {
+            let offline = answer.as_mut().unwrap().try_recv().unwrap();
+            let asked = some.iter().filter(|user| request.users.contains(user));
+            let expected = asked.clone().filter(|user| is_offline(&world, user));
+            let answered = offline
+                .value
+                .iter()
+                .map(|of| (&some[of.position], of.last_seen));
+
+            assert!(answered.eq(expected.map(|user| (user, time_of(user)))));
+            assert_eq!(offline.revision, world.directory.revision());
+            changed += asked.count() - offline.value.len();
+        }
+    }
+    assert!(changed > 0, "some users connect before the answer");
+}
+
+#[test]
+fn questions_end_with_their_watch_and_are_not_sent_to_an_earlier_release() {
+    let (replica, mut follower) = replica();
+    take_all(&mut follower, RandomDirectory::new(1).snapshot());
+
+    for version in [LAST_SEEN_STAMPS - 1, LAST_SEEN_STAMPS] {
+        follower.begin();
+        follower.open(version).unwrap();
+        let mut answer = replica.offline_at_next_read(&["nobody".into()]).unwrap();
+        follower.stamp(true);
+        let has_users = matches!(follower.outgoing.0.back(), Some(Extended::LastSeen(_)));
+        assert_eq!(has_users, version == LAST_SEEN_STAMPS);
+
+        follower.begin();
+        assert_eq!(answer.try_recv().unwrap_err(), TryRecvError::Closed);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,8 @@
-//! Frames with which a full replica loads the directory.
+//! Frames of a watch since version 16.
 
 use switchboard_directory::copy::{ConnectionList, read_topics};
-use switchboard_wire::pages::{LoadPosition, NodeFrame, PageRequest, WatcherFrame};
+use switchboard_wire::pages::{LoadPosition, PageRequest};
+use switchboard_wire::watch_frames::{LastSeenAnswer, LastSeenRequest, NodeFrame, WatcherFrame};
 
 use super::*;
 use crate::links::watch::load::Load;
@@ -37,4 +38,18 @@ fn the_frames_of_a_load_keep_their_form() {
 
     check_frame("connection-page-16.hex", &NodeFrame::Page(connections));
     check_frame("topic-page-16.hex", &NodeFrame::Page(topics));
+}
+
+#[test]
+fn a_stamp_with_users_and_its_answer_keep_their_form() {
+    let request = LastSeenRequest {
+        stamp: 300,
+        users: vec!["alice".into(), "bob".into()],
+    };
+    let answer = LastSeenAnswer {
+        revision: 9,
+        times: vec![Some(1_700_000_000_000), None],
+    };
+    check_frame("last-seen-request-16.hex", &WatcherFrame::LastSeen(request));
+    check_frame("last-seen-answer-16.hex", &NodeFrame::LastSeen(answer));
 }

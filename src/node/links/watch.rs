@@ -11,7 +11,7 @@ pub(crate) mod snapshot;
 mod stamps;
 mod writer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,12 @@ use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::pages::{WatcherFrame, WithPages};
 use switchboard_wire::peer::{LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
 use switchboard_wire::versions::{APPS, DETACHED_CLIENTS, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
+use switchboard_wire::watch_frames::{
+    Extended, LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, NodeFrame, WatcherFrame,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -85,6 +87,8 @@ struct Watcher<'a> {
     awaited: BTreeSet<Revision>,
     interest: Interest,
     stamps: PendingStamps,
+    /// Requests that wait for the read of their stamp, in order.
+    last_seen: VecDeque<LastSeenRequest>,
     load: Load,
     /// Members that the watcher knows.
     sent_members: Vec<String>,
@@ -128,6 +132,7 @@ impl Watches {
             awaited: BTreeSet::new(),
             interest: Interest::new(&self.hub.interests, asks_for_topics),
             stamps: PendingStamps::default(),
+            last_seen: VecDeque::new(),
             load: Load::default(),
             sent_members: Vec::new(),
             sent_leader: None,
@@ -236,6 +241,10 @@ impl Watcher<'_> {
 
             // Changes go first: the echo of a stamp says that the watcher has all up to its read.
             self.send_changes(Revision::MAX).await?;
+            if let Some(stamp) = echo {
+                self.send_last_seen(stamp).await?;
+            }
+
             let is_awaited = self.awaited.extract_if(..=self.cursor, |_| true).count() > 0;
             if is_silent || is_awaited || echo.is_some() {
                 is_silent = false;
@@ -304,10 +313,18 @@ impl Watcher<'_> {
 
     async fn handle(&mut self, frame: WatcherFrame) -> io::Result<()> {
         let request = match frame {
-            WithPages::Other(request) => request,
-            WithPages::Page(request) => {
+            Extended::Other(request) => request,
+            Extended::Page(request) => {
                 self.load.grant(request);
                 return Ok(());
+            }
+            Extended::LastSeen(_) if self.last_seen.len() == LAST_SEEN_UNDER_WAY => {
+                return self.writer.end("too many stamps with users wait").await;
+            }
+            Extended::LastSeen(request) => {
+                let stamp = WatchRequest::Stamp(request.stamp);
+                self.last_seen.push_back(request);
+                stamp
             }
         };
 
@@ -378,6 +395,21 @@ impl Watcher<'_> {
         self.writer.send(WatchMessage::Answer(answer)).await
     }
 
+    /// Answers the requests whose stamps are confirmed with this one.
+    async fn send_last_seen(&mut self, confirmed: u64) -> io::Result<()> {
+        while let Some(request) = self.last_seen.pop_front_if(|next| next.stamp <= confirmed) {
+            let users = Vec::from_iter(request.users.iter().map(|user| &**user));
+            let answer = LastSeenAnswer {
+                revision: self.cursor,
+                times: self.watches.hub.last_seen(&users),
+            };
+            self.writer
+                .send_extended(&NodeFrame::LastSeen(answer))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Sends the next page of the load at its place among the changes.
     async fn send_page(&mut self) -> io::Result<()> {
         let Some(page) = self
@@ -388,7 +420,7 @@ impl Watcher<'_> {
         };
 
         self.move_to(page.revision).await?;
-        self.writer.send_page(page).await
+        self.writer.send_extended(&NodeFrame::Page(page)).await
     }
 
     /// Sends the changes up to exactly this applied revision.
@@ -500,5 +532,5 @@ async fn next_request(
     }
 
     let stamp = from.next().await?;
-    Ok(stamp.map(|Stamp(stamp)| WithPages::Other(WatchRequest::Stamp(stamp))))
+    Ok(stamp.map(|Stamp(stamp)| Extended::Other(WatchRequest::Stamp(stamp))))
 }

@@ -8,8 +8,8 @@ use switchboard_deadline::Deadline;
 use switchboard_runtime::net::WriteHalf;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::pages::{NodeFrame, PackedPage};
 use switchboard_wire::peer::WatchFrame;
+use switchboard_wire::watch_frames::NodeFrame;
 use tokio::time::Instant;
 
 /// Longest time for a write. A watcher that takes longer does not read. It loses only its link,
@@ -48,8 +48,8 @@ impl WatchWriter {
         self.gather(frame).await
     }
 
-    pub(super) async fn send_page(&mut self, page: PackedPage) -> io::Result<()> {
-        self.gather(&framed::encode(&NodeFrame::Page(page))).await
+    pub(super) async fn send_extended(&mut self, frame: &NodeFrame) -> io::Result<()> {
+        self.gather(&framed::encode(frame)).await
     }
 
     async fn gather(&mut self, frame: &[u8]) -> io::Result<()> {
