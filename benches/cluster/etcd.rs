@@ -1,4 +1,4 @@
-//! etcd as a peer for registrations: three members, through their JSON interface.
+//! etcd as a peer: three members, through their JSON interface.
 
 use std::process::Command;
 use std::time::Duration;
@@ -15,12 +15,13 @@ use super::processes::{Cluster, get};
 use super::push::post;
 
 /// Most operations of a transaction that etcd takes by default.
-const TRANSACTION_MAX: usize = 128;
+pub(crate) const TRANSACTION_MAX: usize = 128;
 
 /// etcd cluster of this benchmark. Killed when dropped.
 pub(crate) struct Etcd {
-    _members: Vec<Program>,
-    leader: String,
+    members: Vec<Program>,
+    /// Address of the leader for clients.
+    pub(crate) leader: String,
 }
 
 impl Etcd {
@@ -68,8 +69,12 @@ impl Etcd {
         });
         Some(Self {
             leader: leader.await.expect("etcd has a leader"),
-            _members: members,
+            members,
         })
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.members.iter().map(Program::pid).collect()
     }
 
     /// Measures puts of new keys per second, with up to `batch` of them in a transaction.

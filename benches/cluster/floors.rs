@@ -89,6 +89,10 @@ impl Program {
         )
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+
     pub(crate) fn run(command: &mut Command) -> Self {
         Self::run_with_errors(command.stderr(Stdio::null()))
     }

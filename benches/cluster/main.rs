@@ -26,6 +26,7 @@ mod growth;
 mod guard;
 mod handover;
 mod idle;
+mod lookups;
 mod members;
 mod peers;
 mod plot;
@@ -49,6 +50,7 @@ mod tls;
 mod topics;
 mod transfer;
 mod uploads;
+mod usage;
 
 use std::process::ExitCode;
 
@@ -59,7 +61,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 36] = [
+const PARTS: [(&str, Part); 37] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
@@ -81,6 +83,7 @@ const PARTS: [(&str, Part); 36] = [
     ("streams", |table| Box::pin(streams::run(table))),
     ("adapters", |table| Box::pin(peers::adapters::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
+    ("lookups", |table| Box::pin(lookups::run(table))),
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),
     ("fanout", |table| Box::pin(gateways::fanout(table))),

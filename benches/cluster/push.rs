@@ -529,7 +529,7 @@ async fn post_with(
 }
 
 /// Reads an answer with its length in the header, or in chunks.
-async fn answer(stream: &mut TcpStream) -> String {
+pub(crate) async fn answer(stream: &mut TcpStream) -> String {
     let mut text = Vec::with_capacity(1024);
     loop {
         assert_ne!(

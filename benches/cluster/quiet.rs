@@ -1,16 +1,17 @@
 //! Cost of rare work in a quiet cluster, above that of the idle one: packets of a push, and sleeps
-//! of threads for a registration.
+//! of threads for a registration. Also the CPU time of a few steady pushes.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, interval};
 
 use super::crowd::{Crowd, Pace};
 use super::floors::connect;
-use super::processes::{Cluster, RareWork};
+use super::processes::{Cluster, Process, RareWork};
 use super::push::{DELIVERED, post};
 use super::registrations::Caller;
-use super::table::{Table, Target, Times};
+use super::table::{Table, Target, Times, median};
+use super::usage::Usage;
 
 const GATEWAYS: usize = 10;
 
@@ -26,7 +27,58 @@ const PUSHES: RareWork = RareWork {
     every: Duration::from_millis(200 / GATEWAYS as u64),
 };
 
+/// Rate of steady pushes, at which a gateway confirms its copy ahead of them.
+const STEADY_RATE: f64 = 150.0;
+
+/// Rounds of each kind of steady pushes.
+const STEADY_ROUNDS: usize = 5;
+
 pub(crate) async fn run(table: &mut Table) {
+    rare_work(table).await;
+    steady_pushes(table).await;
+}
+
+/// Measures all processes while one gateway pushes to a client of another one.
+async fn steady_pushes(table: &mut Table) {
+    let cluster = Cluster::start().await;
+    let gateways = [
+        cluster.gateway(0, "3s").await,
+        cluster.gateway(1, "3s").await,
+    ];
+    let queries = vec![String::from("user=alice")];
+    let _client = Crowd::gather(&gateways[1].clients, queries, Pace::AtOnce(1)).await;
+    let pids = Vec::from_iter(cluster.nodes.iter().chain(&gateways).map(Process::pid));
+    let api = &gateways[0].api;
+    let mut stream = connect(api).await;
+
+    let mut cpu_us = [Vec::new(), Vec::new()];
+    for _ in 0..STEADY_ROUNDS {
+        for (query, rounds) in ["", "?consistency=cached"].into_iter().zip(&mut cpu_us) {
+            let path = format!("/v1/users/alice/push{query}");
+            let count = (STEADY_RATE * PHASE.as_secs_f64()) as usize;
+            let pushes = async {
+                let mut pace = interval(Duration::from_secs(1).div_f64(STEADY_RATE));
+                for _ in 0..count {
+                    pace.tick().await;
+                    let answer = post(&mut stream, api, &path, r#"{"data":1}"#).await;
+                    assert!(answer.contains(DELIVERED), "{answer}");
+                }
+                count
+            };
+            rounds.push(Usage::of(&pids, pushes).await.cpu_us);
+        }
+    }
+
+    table.line(
+        "a push at 150 a second: CPU time",
+        "us",
+        Target::RatioAtMost(1.3),
+        median(&cpu_us[0]).0,
+        Some(("consistency=cached", median(&cpu_us[1]).0)),
+    );
+}
+
+async fn rare_work(table: &mut Table) {
     let cluster = Cluster::start().await;
     let mut caller = Caller::new(&cluster, 0).await;
     let each = REGISTRATIONS

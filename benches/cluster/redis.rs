@@ -1,4 +1,4 @@
-//! Redis as the peer for registrations: `appendfsync always`, one durable copy. Skipped if Redis is
+//! Redis as a peer: `appendfsync always`, one durable copy. Skipped if Redis is
 //! not installed.
 
 use std::path::Path;

@@ -437,10 +437,9 @@ async fn open_session_at(
 
 /// Registration that a gateway sends for a new client.
 pub(crate) fn registration(caller: usize, serial: u64) -> Op {
-    let user = (((caller as u64) << 40) + serial).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     Op::Register(Register {
         serial,
-        user: format!("user:{user:016x}").into(),
+        user: user(caller, serial).into(),
         device: "web".into(),
         policy: Policy::multi(16),
         since: None,
@@ -450,8 +449,14 @@ pub(crate) fn registration(caller: usize, serial: u64) -> Op {
     })
 }
 
+/// User of a connection.
+pub(crate) fn user(caller: usize, serial: u64) -> String {
+    let number = (((caller as u64) << 40) + serial).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    format!("user:{number:016x}")
+}
+
 /// Length of a registration in the log.
-fn op_bytes() -> usize {
+pub(crate) fn op_bytes() -> usize {
     postcard::to_allocvec(&registration(1, 1_000_000))
         .expect("it has a binary form")
         .len()

@@ -84,7 +84,7 @@ async fn register(sessions: &mut [Caller], each: u64) {
     .await;
 }
 
-async fn wait_for_users(cluster: &Cluster, gateway: &Process, users: u64) {
+pub(crate) async fn wait_for_users(cluster: &Cluster, gateway: &Process, users: u64) {
     let has_all = async || {
         (gateway
             .metric(&cluster.http, "switchboard_cache_users")

@@ -1,5 +1,5 @@
-//! Costs of a quiet cluster of real processes: memory, packets of a rare push, and sleeps of
-//! threads for a lone registration.
+//! Costs of a quiet cluster of real processes: memory, packets of a rare push or lookup, and sleeps
+//! of threads at rest and for a lone registration.
 //!
 //! These counts depend a little on timing, so their limits leave more room than the others.
 
@@ -9,9 +9,12 @@ use std::time::Duration;
 
 use switchboard::directory::{Batch, GatewayAddresses, OpenSession};
 use switchboard::wire::peer::{Answer, RequestBody};
-use switchboard_bench_kit::{Cluster, RareWork};
-use switchboard_test_kit::{installed, own_thread_sleeps, private_bytes};
+use switchboard_bench_kit::{Cluster, Process, RareWork};
+use switchboard_test_kit::{
+    installed, own_thread_sleeps, private_bytes, sleeps_by_thread, thread_sleeps,
+};
 use switchboard_test_support::patience;
+use tokio::time::{Instant, sleep};
 
 use super::{check_each, connect, exchange, registration};
 
@@ -54,6 +57,100 @@ async fn a_rare_push_takes_few_packets() {
     check_each("packets of a rare push", packets, 25.0);
 }
 
+/// Starts gateways until one watches this node.
+async fn gateway_at(cluster: &Cluster, node: &Process, flags: &[&str]) -> Process {
+    let watches = async || node.metric(&cluster.http, "switchboard_watchers").await;
+    let before = watches().await;
+
+    for attempt in 0..40 {
+        let gateway = cluster
+            .gateway_with(40 * before as usize + attempt, "60s", flags)
+            .await;
+        if watches().await > before {
+            return gateway;
+        }
+    }
+    panic!("no gateway chooses the node");
+}
+
+async fn follower(cluster: &Cluster) -> &Process {
+    &cluster.nodes[(cluster.leader().await + 1) % 3]
+}
+
+#[tokio::test]
+async fn a_lookup_takes_four_internal_messages_also_for_an_offline_user() {
+    let Some(_ss) = installed("ss") else { return };
+    let cluster = cluster().await;
+    let gateway = gateway_at(&cluster, follower(&cluster).await, &[]).await;
+    let _client = connect(gateway.clients.parse().unwrap(), 0..1);
+    let mut service = TcpStream::connect(&gateway.api).unwrap();
+
+    for user in ["u0", "nobody"] {
+        let request = format!("GET /v1/users/{user} HTTP/1.1\r\nhost: x\r\n\r\n");
+        let lookups = RareWork {
+            phase: PHASE,
+            every: PHASE / 200,
+        };
+        let look_up = async |_| exchange(&mut service, &request, "}");
+        let packets = lookups.above_idle(|| cluster.packets(), look_up).await;
+
+        // The request and its answer are two more.
+        check_each(&format!("packets of a lookup of {user}"), packets, 7.0);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_at_rest_wakes_few_threads() {
+    let cluster = cluster().await;
+    let gateways = [
+        cluster.gateway(0, "3s").await,
+        cluster.gateway(1, "3s").await,
+    ];
+    let of_gateways = || {
+        gateways
+            .iter()
+            .map(|of| thread_sleeps(of.pid()))
+            .sum::<u64>()
+    };
+    let sleeps = || cluster.sleeps() + of_gateways();
+
+    // The first rounds may have the end of the start.
+    let mut fewest = f64::MAX;
+    for _ in 0..4 {
+        let before = sleeps();
+        let began = Instant::now();
+        sleep(PHASE).await;
+        fewest = fewest.min(sleeps().saturating_sub(before) as f64 / began.elapsed().as_secs_f64());
+    }
+    check_each("sleeps of five processes in a second", fewest, 400.0);
+}
+
+#[tokio::test]
+async fn an_entry_wakes_no_watch_that_it_does_not_concern() {
+    let cluster = cluster().await;
+    let follower = follower(&cluster).await;
+    let mut replicas = Vec::new();
+    for _ in 0..2 {
+        replicas.push(gateway_at(&cluster, follower, &["--replica", "lru:100"]).await);
+    }
+
+    // The watches run on the workers, and the log on threads of its own.
+    let pid = follower.pid();
+    let is_worker = |thread: u32| {
+        let name = std::fs::read_to_string(format!("/proc/{pid}/task/{thread}/comm"));
+        thread == pid || name.is_ok_and(|name| name.starts_with("tokio"))
+    };
+    let sleeps = || {
+        let threads = sleeps_by_thread(pid);
+        threads
+            .filter(|(thread, _)| is_worker(*thread))
+            .map(|(_, sleeps)| sleeps)
+            .sum()
+    };
+    let each = for_lone_registrations(&cluster, sleeps).await;
+    check_each("sleeps of a follower's workers for an entry", each, 0.5);
+}
+
 #[tokio::test]
 async fn an_empty_node_has_no_large_tables() {
     let cluster = cluster().await;
@@ -76,16 +173,15 @@ fn sleeps_of_the_disk(cluster: &Cluster) -> f64 {
     (own_thread_sleeps() - before) as f64 / f64::from(count)
 }
 
-#[tokio::test]
-async fn a_lone_registration_wakes_few_threads() {
-    let (cluster, addresses) = (cluster().await, GatewayAddresses::default());
+/// Growth of a counter for each lone registration.
+async fn for_lone_registrations(cluster: &Cluster, counter: impl Fn() -> u64) -> f64 {
     let directory = cluster.directory("gateway gw-1");
     let open = OpenSession {
         gateway: "gw-1".into(),
         nonce: "n".into(),
         attempt: 1,
         lease_ms: 60_000,
-        addresses,
+        addresses: GatewayAddresses::default(),
     };
     let opened = directory
         .ask(RequestBody::OpenSession(open), patience())
@@ -103,12 +199,18 @@ async fn a_lone_registration_wakes_few_threads() {
         let answer = directory.ask(RequestBody::Batch(batch), patience()).await;
         assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "{answer:?}");
     };
-    let sleeps = RareWork {
+    RareWork {
         phase: PHASE,
         every: PHASE / 100,
     }
-    .above_idle(|| cluster.sleeps(), register)
-    .await;
+    .above_idle(counter, register)
+    .await
+}
+
+#[tokio::test]
+async fn a_lone_registration_wakes_few_threads() {
+    let cluster = cluster().await;
+    let sleeps = for_lone_registrations(&cluster, || cluster.sleeps()).await;
     let of_disks = 3.0 * sleeps_of_the_disk(&cluster);
     println!("sleeps of three disks: {of_disks:.1}");
     check_each(

@@ -6,13 +6,16 @@ use std::time::Duration;
 use switchboard_test_kit::private_bytes;
 use tokio::time::sleep;
 
-use super::usage::Usage;
 use super::verdict;
 use crate::processes::{Cluster, Process, program};
 use crate::table::Table;
+use crate::usage::Usage;
 
 /// Rounds of each build.
 pub(super) const ROUNDS: usize = 8;
+
+/// Partial replicas at one follower.
+const PARTIAL_REPLICAS: usize = 12;
 
 /// Wait before memory is measured, in which snapshots end and the allocator returns free pages.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -21,6 +24,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 pub(super) struct Build {
     pub(super) gateways: Vec<Process>,
     pub(super) cluster: Cluster,
+    program: PathBuf,
 }
 
 impl Build {
@@ -28,12 +32,35 @@ impl Build {
         let mut build = Self {
             cluster: Cluster::start_of(program.clone()).await,
             gateways: Vec::new(),
+            program: program.clone(),
         };
         for n in 0..gateways {
             let gateway = build.cluster.gateway_of(program.clone(), n, "3s", &[]);
             build.gateways.push(gateway.await);
         }
         build
+    }
+
+    /// Starts partial replicas until a follower has enough watches. Returns its process id, and
+    /// the replicas that watch it.
+    pub(super) async fn follower_with_partial_replicas(&self) -> (u32, Vec<Process>) {
+        let cluster = &self.cluster;
+        let follower = &cluster.nodes[(cluster.leader().await + 1) % cluster.nodes.len()];
+
+        let mut replicas = Vec::new();
+        let mut numbers = 0..;
+        while replicas.len() < PARTIAL_REPLICAS {
+            let n = numbers.next().expect("the range has no end");
+            let flags = ["--replica", "lru:1000"];
+            let gateway = cluster
+                .gateway_of(self.program.clone(), n, "60s", &flags)
+                .await;
+            let watches = follower.metric(&cluster.http, "switchboard_watchers").await;
+            if watches as usize > replicas.len() {
+                replicas.push(gateway);
+            }
+        }
+        (follower.pid(), replicas)
     }
 
     fn pids(&self) -> Vec<u32> {

@@ -2,7 +2,6 @@
 //! release. `benches/README.md` has the method.
 
 mod builds;
-mod usage;
 mod verdict;
 
 use std::path::PathBuf;
@@ -17,6 +16,7 @@ use crate::push::{CALLERS, Form, Receivers};
 use crate::realistic::servers::{Rooms, SESSIONS, Servers};
 use crate::registrations::{self, Caller};
 use crate::table::Table;
+use crate::usage::Usage;
 use crate::{streams, topics};
 use builds::{Build, Builds, ROUNDS, in_turns, report};
 
@@ -61,6 +61,7 @@ pub(crate) async fn run(table: &mut Table) {
     streams_and_topics(table, &builds).await;
     drop(builds);
 
+    partial_replicas(table, &Builds::start(&other, 0).await).await;
     churn(table, &Builds::start(&other, 2).await).await;
     batched_registrations(table, &Builds::start(&other, 0).await).await;
     joins(table, &Builds::start(&other, 0).await).await;
@@ -146,6 +147,28 @@ async fn streams_and_topics(table: &mut Table, builds: &Builds) {
         let what = format!("a frame to a topic, {messages} at a time: CPU time of the gateway");
         report(table, &what, "us", &rounds, |us| *us);
     }
+}
+
+/// Measures the follower that has the watches of some partial replicas, which no entry concerns.
+async fn partial_replicas(table: &mut Table, builds: &Builds) {
+    let watched = builds.each(Build::follower_with_partial_replicas).await;
+    let mut callers = builds
+        .each(async |of| Caller::new(&of.cluster, 0).await)
+        .await;
+
+    let rounds = in_turns(async |n| {
+        let register = async {
+            callers[n]
+                .register_exactly(LONE_REGISTRATIONS as u64, 1)
+                .await;
+            LONE_REGISTRATIONS
+        };
+        Usage::of(&[watched[n].0], register).await
+    })
+    .await;
+    let what = "an entry at a follower with 12 partial replicas: CPU time";
+    report(table, what, "us", &rounds, |of| of.cpu_us);
+    report(table, "... wake-ups", "count", &rounds, |of| of.wake_ups);
 }
 
 async fn churn(table: &mut Table, builds: &Builds) {

@@ -5,6 +5,9 @@ use crate::table::{Table, Target};
 /// Share by which two processes of one build can differ in all their rounds.
 const NOISE_MIN: f64 = 0.1;
 
+/// Least value of the other build.
+const FLOOR: f64 = 0.01;
+
 /// Standard errors that a difference must exceed.
 const ERRORS: f64 = 3.0;
 
@@ -12,6 +15,8 @@ const ERRORS: f64 = 3.0;
 /// median would hide snapshots.
 pub(super) fn report(table: &mut Table, what: &str, unit: &str, rounds: [&[f64]; 2]) {
     let [own, other] = rounds.map(mean);
+    // Only one build may write to the disk at all, and 0 has no ratio.
+    let other = other.max(FLOOR);
     let differences = Vec::from_iter(rounds[0].iter().zip(rounds[1]).map(|(a, b)| a - b));
     let noise = NOISE_MIN.max(ERRORS * standard_error(&differences) / other);
 

@@ -7,16 +7,16 @@ use tokio::time::Instant;
 
 /// Usage for one unit of work.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
-    pub(super) cpu_us: f64,
-    pub(super) wake_ups: f64,
-    pub(super) disk_bytes: f64,
-    pub(super) wait_us: f64,
+pub(crate) struct Usage {
+    pub(crate) cpu_us: f64,
+    pub(crate) wake_ups: f64,
+    pub(crate) disk_bytes: f64,
+    pub(crate) wait_us: f64,
 }
 
 impl Usage {
     /// Measures work that returns its number of units.
-    pub(super) async fn of(pids: &[u32], work: impl Future<Output = usize>) -> Self {
+    pub(crate) async fn of(pids: &[u32], work: impl Future<Output = usize>) -> Self {
         let before = Sample::take(pids);
         let units = work.await as f64;
         let after = Sample::take(pids);
