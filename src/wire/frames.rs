@@ -5,7 +5,7 @@
 //! | start of every link | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
-//! | the same since version 16 | [`WatcherFrame`](super::watch_frames::WatcherFrame) | [`NodeFrame`](super::watch_frames::NodeFrame) |
+//! | the same since version 16 | `watch_frames::WatcherFrame` | `watch_frames::NodeFrame` |
 //! | segment of changes | [`SegmentRequest`] | [`SegmentAnswer`] |
 //! | link | [`LinkRequest`] | [`LinkAnswer`] |
 //! | queries | [`QueryRequest`] | [`QueryAnswer`] |

@@ -12,11 +12,12 @@ use super::frames::WatchMessage;
 use super::pages::{PackedPage, PageRequest};
 use super::watch::WatchRequest;
 
-/// First byte of a frame with a [`PageRequest`] or a [`PackedPage`].
+/// First byte of a frame with a [`PageRequest`] or a [`PackedPage`]. [`WatchMessage`] uses all
+/// higher ones.
 const PAGE_FRAME: u8 = 120;
 
 /// First byte of a frame with a [`LastSeenRequest`] or a [`LastSeenAnswer`].
-const LAST_SEEN_FRAME: u8 = 121;
+const LAST_SEEN_FRAME: u8 = 119;
 
 /// Maximum [`LastSeenRequest`]s of a watch that wait for their answer.
 pub const LAST_SEEN_UNDER_WAY: usize = 16;

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use switchboard::directory::{Batch, GatewayAddresses, OpenSession};
 use switchboard::wire::peer::{Answer, RequestBody};
-use switchboard_bench_kit::{Cluster, Process, RareWork};
+use switchboard_bench_kit::{Cluster, Process, RareWork, rate_at_rest};
 use switchboard_test_kit::{
     installed, own_thread_sleeps, private_bytes, sleeps_by_thread, thread_sleeps,
 };
 use switchboard_test_support::patience;
-use tokio::time::{Instant, sleep};
 
 use super::{check_each, connect, exchange, registration};
 
@@ -112,17 +111,8 @@ async fn a_cluster_at_rest_wakes_few_threads() {
             .map(|of| thread_sleeps(of.pid()))
             .sum::<u64>()
     };
-    let sleeps = || cluster.sleeps() + of_gateways();
-
-    // The first rounds may have the end of the start.
-    let mut fewest = f64::MAX;
-    for _ in 0..4 {
-        let before = sleeps();
-        let began = Instant::now();
-        sleep(PHASE).await;
-        fewest = fewest.min(sleeps().saturating_sub(before) as f64 / began.elapsed().as_secs_f64());
-    }
-    check_each("sleeps of five processes in a second", fewest, 400.0);
+    let rate = rate_at_rest(|| cluster.sleeps() + of_gateways()).await;
+    check_each("sleeps of five processes in a second", rate, 400.0);
 }
 
 #[tokio::test]

@@ -35,6 +35,7 @@ pub(crate) const RUNTIME_ARROWS: [(&str, &[&str]); 15] = [
     (
         "net",
         &[
+            "own_wakes",
             "random",
             "clock",
             "lock",

@@ -20,7 +20,7 @@ use switchboard_test_kit::{
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-pub use rare_work::RareWork;
+pub use rare_work::{RareWork, rate_at_rest};
 
 /// Variable with the file of the cluster secret.
 pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";

@@ -52,6 +52,22 @@ impl RareWork {
     }
 }
 
+/// Lowest growth of a counter in a second at rest. The first seconds may have the end of a start.
+pub async fn rate_at_rest(counter: impl Fn() -> u64) -> f64 {
+    let mut lowest = f64::MAX;
+    for _ in 0..=ROUNDS {
+        let before = counter();
+        let began = Instant::now();
+        sleep(Duration::from_secs(1)).await;
+
+        // The sum of all threads falls when one of them ends.
+        if let Some(growth) = counter().checked_sub(before) {
+            lowest = lowest.min(growth as f64 / began.elapsed().as_secs_f64());
+        }
+    }
+    lowest
+}
+
 impl Cluster {
     /// Times that the threads of the nodes have gone to sleep.
     pub fn sleeps(&self) -> u64 {
