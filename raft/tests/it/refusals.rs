@@ -106,7 +106,7 @@ async fn strangers_are_refused_in_words() {
             "another form of hello",
         ),
         (
-            hello_of(FORM, "test", (1, 0), FOUNDING, (5, 9), 1),
+            hello_of(FORM, "test", (1, 0), FOUNDING, (6, 9), 1),
             2,
             "only newer versions",
         ),
