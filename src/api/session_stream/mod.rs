@@ -87,13 +87,14 @@ async fn upgrade(
             "a directory node carries no session streams; use the API of a gateway",
         ));
     };
-    if *carrier.is_draining.borrow() {
-        return Err(unavailable("this gateway is draining; use another one"));
-    }
-    if !reaches_directory(&api).await {
+    if !is_drained(&api, &carrier) && !reaches_directory(&api).await {
         return Err(unavailable(
             "this gateway reaches no majority of the directory nodes; use another one",
         ));
+    }
+    // A gateway that has just started may have learned of its drain meanwhile.
+    if is_drained(&api, &carrier) {
+        return Err(unavailable("this gateway is draining; use another one"));
     }
 
     let permit = api.watches.try_take(caller.tenant.app(), 1);
@@ -127,7 +128,19 @@ async fn reaches_directory(api: &Api) -> bool {
     }
 
     // An `attach` needs no current view, and neither does this linearizable read.
-    api.ask(DirectoryRequest::Find(Vec::new())).await.is_ok()
+    let is_reached = api.ask(DirectoryRequest::Find(Vec::new())).await.is_ok();
+    if is_reached && age.is_none() {
+        // Only the first view shows a drain. A gateway that gets none can still carry streams.
+        let _ = api.backend.view().linearize().await;
+    }
+    is_reached
+}
+
+/// Whether this gateway drains. The view shows the mark of an operator before the gateway acts.
+fn is_drained(api: &Api, carrier: &Carrier) -> bool {
+    let drains = api.backend.view().drains();
+    let mark = drains.get(&carrier.name);
+    *carrier.is_draining.borrow() || mark.is_some_and(|mark| mark.session.is_none())
 }
 
 /// Serves a stream, which holds `permit` until its socket is closed.

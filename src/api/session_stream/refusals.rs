@@ -10,7 +10,7 @@ use switchboard_directory::{KeyHash, Role, scope};
 use switchboard_wire::http::{APP_HEADER, StreamRefusalCause};
 use switchboard_wire::stream_report::StreamOrigin;
 
-use super::{PATH, origin};
+use super::{PATH, is_drained, origin};
 use crate::extract::caller::Caller;
 use crate::extract::request::Query;
 use crate::middleware::access::credentials;
@@ -107,7 +107,7 @@ fn cause_of(api: &Api, error: &Error) -> StreamRefusalCause {
         StatusCode::CONFLICT => StreamRefusalCause::NameTaken,
         StatusCode::SERVICE_UNAVAILABLE => match backend.carrier() {
             None => StreamRefusalCause::NotAGateway,
-            Some(carrier) if is_starting() || *carrier.is_draining.borrow() => {
+            Some(carrier) if is_starting() || is_drained(api, carrier) => {
                 StreamRefusalCause::Draining
             }
             Some(_) => StreamRefusalCause::Other,

@@ -146,3 +146,29 @@ async fn a_gateway_that_is_cut_off_from_the_directory_greets_no_process() {
     });
     stream.await.attached("chat", 1, None).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_gateway_greets_no_process_that_has_waited_for_its_start() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let node = cluster.node(1).api();
+    let drain = cluster
+        .http
+        .post(&node, "/v1/gateways/gw-1/drain", json!({}));
+    assert!(drain.await.status < 300);
+
+    cluster.node(1).freeze();
+    let gateway = cluster.gateways.get_mut("gw-1").unwrap();
+    gateway.kill();
+    gateway.restart().await;
+    let api = gateway.api();
+
+    let thaw = async {
+        for _ in 0..20 {
+            assert_eq!(cluster.http.get(&api, "/readyz").await.status, 503);
+        }
+        cluster.node(1).thaw();
+    };
+    let (opened, ()) = tokio::join!(Stream::try_open(&api, None), thaw);
+    let (status, why) = opened.err().expect("the gateway refuses the stream");
+    assert_eq!(status, 503, "{why}");
+}
