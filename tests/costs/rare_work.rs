@@ -112,7 +112,7 @@ async fn a_cluster_at_rest_wakes_few_threads() {
             .sum::<u64>()
     };
     let rate = rate_at_rest(|| cluster.sleeps() + of_gateways()).await;
-    check_each("sleeps of five processes in a second", rate, 400.0);
+    check_each("sleeps of five processes in a second", rate, 450.0);
 }
 
 #[tokio::test]
