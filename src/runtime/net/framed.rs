@@ -211,8 +211,8 @@ pub async fn write_all<T>(
     write_gathered(to, queue, stall, || false).await
 }
 
-/// Like [`write_all`]. A woken writer runs before the other tasks, and would find a single frame.
-/// So while `is_busy`, these tasks get their turn before each write.
+/// Like [`write_all`], but the writer yields before each write while `is_busy` returns true.
+/// A woken writer would otherwise run before the other tasks, and find a single frame.
 pub async fn write_gathered<T>(
     mut to: impl AsyncWrite + Unpin,
     queue: &mut mpsc::Receiver<Encoded<T>>,
