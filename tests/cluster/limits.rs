@@ -199,6 +199,16 @@ async fn one_more_than_may_be(cluster: &Cluster) {
         ),
         (429, "1")
     );
+
+    // A balancer for TCP looks like this, so both the client and the operator get the remedy.
+    let remedy = "is a load balancer, name it in --trusted-proxies";
+    let body = String::from_utf8_lossy(refused.body().as_deref().unwrap());
+    assert!(body.contains(remedy), "{body}");
+    eventually("the log names the remedy", async || {
+        cluster.gateway("gw-1").log().contains(remedy).then_some(())
+    })
+    .await;
+
     let mut fourth = Socket::try_open_from(ELSEWHERE, cluster.gateway("gw-1"), "/ws?user=carol")
         .await
         .unwrap();

@@ -178,23 +178,31 @@ impl Admission {
             })
     }
 
-    /// Refusal of a client whose address has reached its connection limit. If several clients
-    /// behind a proxy seem to share the address, the message says why, because the limit is meant
-    /// for each client address.
-    fn address_full(&self, headers: &HeaderMap, address: IpAddr) -> Refusal {
-        let mut why = String::from("this address has reached its connection limit");
+    /// Logs that an address has reached its connection limit, and returns the remedy. The limit is
+    /// meant for each client address, but a balancer for TCP adds no header that would reveal it.
+    pub(crate) fn note_full_address(&self, headers: &HeaderMap, address: IpAddr) -> String {
         let proxies = &self.settings.proxies;
-        if let Some(reason) = proxies.ignored_header_reason(address, headers) {
-            if self.shared_address.is_due() {
-                let limit = self.settings.clients.per_address_max;
-                tracing::warn!(
-                    "a client was refused because its address has {limit} connections \
-                     (--connections-per-address-max), and it names another one: {reason}"
-                );
-            }
-            why = format!("{why}; {reason}");
-        }
+        let remedy = proxies.ignored_header_reason(address, headers);
+        let remedy = remedy.unwrap_or_else(|| {
+            format!(
+                "if {address} is a load balancer, name it in --trusted-proxies, and let it name its \
+                 clients in X-Forwarded-For or with --proxy-protocol"
+            )
+        });
 
+        if self.shared_address.is_due() {
+            let limit = self.settings.clients.per_address_max;
+            tracing::warn!(
+                "a client was refused because its address has {limit} connections \
+                 (--connections-per-address-max): {remedy}"
+            );
+        }
+        remedy
+    }
+
+    fn address_full(&self, headers: &HeaderMap, address: IpAddr) -> Refusal {
+        let remedy = self.note_full_address(headers, address);
+        let why = format!("this address has reached its connection limit; {remedy}");
         Refusal::new(
             StatusCode::TOO_MANY_REQUESTS,
             ErrorCode::RateLimited,

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::http::HeaderMap;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::{ListenerTls, OpeningByte};
@@ -99,11 +100,15 @@ async fn enter(
     let address = client.ip().to_canonical();
     let permit = match driver.admission.connection_limit.take(address) {
         Ok(permit) => permit,
-        Err(exceeded) => {
-            driver.metrics().turned_away(match exceeded {
-                ExceededLimit::Gateway => "gateway_full",
-                ExceededLimit::Address => "address_full",
-            });
+        Err(ExceededLimit::Gateway) => {
+            driver.metrics().turned_away("gateway_full");
+            return None;
+        }
+        Err(ExceededLimit::Address) => {
+            driver
+                .admission
+                .note_full_address(&HeaderMap::new(), address);
+            driver.metrics().turned_away("address_full");
             return None;
         }
     };

@@ -303,7 +303,8 @@ fn refuse_connection(stream: &Stream, from: SocketAddr, full: &ReachedLimit, lim
         ReachedLimit::Address => (
             StatusCode::TOO_MANY_REQUESTS,
             "rate_limited",
-            "too many connections of this address are open",
+            "too many connections of this address are open; if it is a load balancer, name it in \
+             --trusted-proxies",
         ),
     };
 
