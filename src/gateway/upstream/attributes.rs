@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use axum::extract::{Query, Request};
 use axum::http::{HeaderMap, HeaderName, Uri, header};
-use serde::Serialize;
 use switchboard_push::trace::Trace;
 
 use crate::connection::handle::Handle;
@@ -18,17 +17,10 @@ pub(crate) struct RequestAttributes {
     pub(super) origin: Option<String>,
     pub(super) user_agent: Option<String>,
     pub(super) cookie: Option<String>,
-    pub(super) selection: Selection,
+    /// Headers and query parameters that the operator has named, and that the request has.
+    pub(super) headers: BTreeMap<String, String>,
+    pub(super) query: BTreeMap<String, String>,
     pub(super) trace: Option<Arc<Trace>>,
-}
-
-/// Headers and query parameters that the operator has named, and that the request has.
-#[derive(Debug, Default, Serialize)]
-pub(super) struct Selection {
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    headers: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    query: BTreeMap<String, String>,
 }
 
 impl From<Option<Arc<str>>> for RequestAttributes {
@@ -51,17 +43,14 @@ impl RequestAttributes {
     ) -> Self {
         let headers = request.headers();
         let named = |name: &HeaderName| Some((name.to_string(), header_text(headers, name)?));
-        let selection = Selection {
-            headers: settings.connect_headers.iter().filter_map(named).collect(),
-            query: parameters(request.uri(), &settings.connect_query),
-        };
 
         Self {
             remote,
             origin: header_text(headers, &header::ORIGIN),
             user_agent: header_text(headers, &header::USER_AGENT),
             cookie: header_text(headers, &header::COOKIE),
-            selection,
+            headers: settings.connect_headers.iter().filter_map(named).collect(),
+            query: parameters(request.uri(), &settings.connect_query),
             trace,
         }
     }

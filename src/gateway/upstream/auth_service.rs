@@ -11,7 +11,6 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
 use serde_json::{Map, Value};
 use switchboard_deadline::Deadline;
 use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop, log_traced};
@@ -22,7 +21,7 @@ use switchboard_wire::bodies::{AdmissionBody, InApp};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::attributes::{RequestAttributes, Selection};
+use super::attributes::RequestAttributes;
 use super::service::{PostContext, Service, json};
 use super::verdict;
 use crate::metrics::GatewayMetrics;
@@ -41,15 +40,6 @@ pub(crate) struct AuthService {
     /// Limit of the requests in flight.
     in_flight: Semaphore,
     invalid_responses: LogThrottle,
-}
-
-/// Request to the service. The released struct has no place for the selection.
-#[derive(Serialize)]
-struct AuthorizeRequest<'a> {
-    #[serde(flatten)]
-    body: AdmissionBody<'a>,
-    #[serde(flatten)]
-    selection: &'a Selection,
 }
 
 /// Identity and credentials that a client claims.
@@ -232,12 +222,10 @@ impl AuthService {
             origin: attributes.origin.as_deref(),
             user_agent: attributes.user_agent.as_deref(),
             cookie: attributes.cookie.as_deref(),
+            headers: &attributes.headers,
+            query: &attributes.query,
         };
-        let request = AuthorizeRequest {
-            body,
-            selection: &attributes.selection,
-        };
-        let body = json(&InApp::new(claimed.app, request));
+        let body = json(&InApp::new(claimed.app, body));
 
         let no_answer = || {
             AdmissionError::temporary(

@@ -4,6 +4,7 @@
 //! A body has its released type from [`crate::http`] until it differs from that one. Then it gets a
 //! type here, which hides the released one of the same name.
 
+mod admission;
 mod cluster;
 mod error;
 mod events;
@@ -11,6 +12,7 @@ mod push;
 mod sessions;
 mod webhooks;
 
+pub use admission::AdmissionBody;
 pub use cluster::{Cluster, DrainAnswer, Gateway, Gateways, Stats};
 pub use error::{ErrorBody, ErrorDetail, OwnerBody};
 pub use events::{EventLine, HistoryBody, OfflineCauses};
