@@ -3,8 +3,16 @@
 use std::time::Duration;
 
 /// Time since some fixed moment.
-#[cfg(unix)]
 pub(crate) fn now() -> Duration {
+    #[cfg(feature = "simulation")]
+    if let Some(world) = switchboard_runtime::simulation::world() {
+        return world.boottime();
+    }
+    of_system()
+}
+
+#[cfg(unix)]
+fn of_system() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
     #[cfg(any(target_os = "linux", target_os = "android"))]
     const CLOCK: ClockId = ClockId::Boottime;
@@ -18,9 +26,8 @@ pub(crate) fn now() -> Duration {
     )
 }
 
-/// Time since some fixed moment.
 #[cfg(not(unix))]
-pub(crate) fn now() -> Duration {
+fn of_system() -> Duration {
     use std::sync::LazyLock;
     use tokio::time::Instant;
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);

@@ -39,6 +39,8 @@ mod http_api;
 mod random;
 #[cfg(feature = "registry")]
 pub mod registry;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod worker;
 
 pub use http_api::{

@@ -27,6 +27,11 @@ pub(crate) fn jittered(around: Duration) -> Duration {
 }
 
 fn random<const N: usize>() -> [u8; N] {
+    #[cfg(feature = "simulation")]
+    if crate::simulated::is_active() {
+        return std::array::from_fn(|_| switchboard_runtime::random::number().to_le_bytes()[0]);
+    }
+
     rand::generate(&SystemRandom::new())
         .expect("an operating system gives random numbers")
         .expose()

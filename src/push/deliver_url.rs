@@ -14,7 +14,7 @@ use switchboard_directory::Epoch;
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 
-use crate::custom_bodies::{PushBody, result_of};
+use crate::custom_bodies::{push_for_url, result_of};
 use crate::recovery::backlog::{MissedNotices, Way};
 use crate::trace::{self, Trace, log_traced};
 
@@ -90,9 +90,7 @@ impl Posts<'_> {
                     if is_lost && one[0].is_broadcast() {
                         return Err(self.fail(one, Failure::Unreachable));
                     }
-                    let answer = self
-                        .post(one, &PushBody::for_url(self.epoch, &one[0]))
-                        .await?;
+                    let answer = self.post(one, &push_for_url(self.epoch, &one[0])).await?;
                     self.read(result_of(&one[0], &answer))
                 });
 
@@ -132,7 +130,7 @@ impl Posts<'_> {
     ) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
         let batch = deliveries
             .iter()
-            .map(|delivery| PushBody::for_url(self.epoch, delivery))
+            .map(|delivery| push_for_url(self.epoch, delivery))
             .collect();
         let answer = self.post(deliveries, &BatchBody { batch }).await?;
         let BatchBody::<&RawValue> { batch } = self.read(serde_json::from_slice(&answer))?;

@@ -15,6 +15,7 @@ use switchboard_directory::{AttachmentId, ConnectionId, Revision};
 
 pub use crate::message_id::MessageId;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
+use crate::session_stream::Publisher;
 use crate::stored::Link;
 use crate::tagged::{is_default, shared};
 use crate::trace::Trace;
@@ -123,19 +124,12 @@ impl Message {
     }
 
     /// Client that has published the message; `None` for a message of a service.
-    pub fn publisher(&self) -> Option<Publisher<'_>> {
+    pub fn publisher(&self) -> Option<Publisher> {
         Some(Publisher {
             connection: self.sender_connection?.to_string(),
-            user: self.sender.as_deref()?,
+            user: self.sender.as_deref()?.to_owned(),
         })
     }
-}
-
-/// Verified identity of a client, as the receivers of its message get it in `from`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Publisher<'a> {
-    user: &'a str,
-    connection: String,
 }
 
 /// Payload of a message.

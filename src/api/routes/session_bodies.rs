@@ -8,6 +8,7 @@ use switchboard_directory::Serial;
 use switchboard_push::TAKES_BATCHES;
 use switchboard_runtime::net::http::{SIGNING_KEYS, check_url, with_headers};
 use switchboard_runtime::signature::SigningKeys;
+use switchboard_wire::session_stream::default_lease_ms;
 
 use super::op_body::OpBody;
 use crate::Error;
@@ -103,10 +104,6 @@ body! {
         #[serde(default)]
         pub(super) member_rules: bool,
     }
-}
-
-pub(crate) fn default_lease_ms() -> u32 {
-    3000
 }
 
 fn first_attempt() -> u64 {

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, Revision};
 use switchboard_peer::lease::LEASES;
@@ -16,6 +14,7 @@ use switchboard_runtime::clock::millis;
 use switchboard_wire::bodies::{Applied, ErrorCode, SyncAnswer};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
+use switchboard_wire::session_stream::{Attach, Hello, VERSION};
 use switchboard_wire::stream_report::StreamEnd;
 use tokio::time::sleep;
 
@@ -27,7 +26,6 @@ use super::{Peer, refusals};
 use crate::extract::request;
 use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::session_bodies::Opening;
-use crate::routes::session_bodies::default_lease_ms;
 use crate::routes::{sessions, sync};
 use crate::{Error, answer};
 
@@ -37,9 +35,6 @@ const ATTACH_WITHIN: Duration = Duration::from_secs(10);
 /// Time for which the first `attach` of a process goes on after its stream has closed.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
 
-/// Version of the protocol. A carrier refuses the fields of later versions in an `attach`.
-const VERSION: u8 = 2;
-
 /// Time from the loss of a direct stream to the end of its session, unless the process names one.
 const REATTACH_WITHIN: Duration = Duration::from_millis(250);
 
@@ -47,35 +42,18 @@ const REATTACH_WITHIN: Duration = Duration::from_millis(250);
 /// sessions of other processes, too, and these pause for up to 2 s between their attempts.
 const OTHERS_RETURN_WITHIN: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Deserialize)]
-struct AttachBody {
-    gateway: String,
-    nonce: String,
-    attachment: u64,
-    session: Option<String>,
-    url: Option<String>,
-    #[serde(default = "default_lease_ms")]
-    lease_ms: u32,
-    #[serde(default)]
-    arrays: bool,
-    #[serde(default)]
-    kinds: bool,
-    socket: Option<String>,
-    reattach_ms: Option<u32>,
-}
-
-impl AttachBody {
-    fn options(&self, path: &Path) -> Options {
-        let chosen = self.reattach_ms.map(|ms| Duration::from_millis(ms.into()));
-        let usual = path
-            .is_direct(self.socket.as_deref())
-            .then_some(REATTACH_WITHIN);
-        let reattach_within = chosen.or(usual);
-        Options {
-            arrays: self.arrays,
-            reattach_within: reattach_within.filter(|within| within < LEASES.end()),
-            hold: None,
-        }
+fn options_of(attach: &Attach, path: &Path) -> Options {
+    let chosen = attach
+        .reattach_ms
+        .map(|ms| Duration::from_millis(ms.into()));
+    let usual = path
+        .is_direct(attach.socket.as_deref())
+        .then_some(REATTACH_WITHIN);
+    let reattach_within = chosen.or(usual);
+    Options {
+        arrays: attach.arrays,
+        reattach_within: reattach_within.filter(|within| within < LEASES.end()),
+        hold: None,
     }
 }
 
@@ -84,16 +62,16 @@ pub(super) async fn attach<'a>(
     socket: &mut Socket,
     peer: &'a Peer,
 ) -> Result<AttachedStream<'a>, CloseReason> {
-    let hello = json!({
-        "type": "hello",
-        "version": VERSION,
-        "gateway": *peer.carrier.name,
-        "heartbeat_ms": millis(HEARTBEAT),
-        "frame_bytes_max": FRAME_BYTES_MAX,
-        "pushes_max": PUSHES_MAX,
-        "push_bytes_max": peer.api.limits.push_bytes_max,
-    });
-    frames::write(socket, [Frame::Text(hello.to_string().into())]).await?;
+    let hello = Hello {
+        version: Some(VERSION),
+        gateway: peer.carrier.name.to_string(),
+        heartbeat_ms: millis(HEARTBEAT),
+        frame_bytes_max: FRAME_BYTES_MAX,
+        pushes_max: PUSHES_MAX,
+        push_bytes_max: peer.api.limits.push_bytes_max,
+    };
+    let hello = serde_json::to_vec(&hello).expect("frames have a JSON form");
+    frames::write(socket, [Frame::Text(hello)]).await?;
 
     let first = Deadline::after(ATTACH_WITHIN)
         .limit(frames::next(socket))
@@ -108,7 +86,7 @@ pub(super) async fn attach<'a>(
     })?;
 
     let id = head.id()?;
-    let body: Result<AttachBody, Error> = head.body();
+    let body: Result<Attach, Error> = head.body();
     let is_first = body.as_ref().is_ok_and(|body| body.session.is_none());
     let mut attaching = pin!(async { attach_session(peer, body?).await });
     let result = await_with_heartbeats(socket, peer, &mut attaching).await;
@@ -160,10 +138,10 @@ async fn await_with_heartbeats<T>(
 /// Attaches the session of the process, or a new one if that is over.
 async fn attach_session(
     peer: &Peer,
-    body: AttachBody,
+    body: Attach,
 ) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
-    let mut options = body.options(&peer.path);
-    let AttachBody {
+    let mut options = options_of(&body, &peer.path);
+    let Attach {
         gateway,
         nonce,
         attachment: number,

@@ -11,14 +11,14 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, SplitSink, SplitStream};
 use futures_util::{FutureExt, StreamExt};
-use serde::Deserialize;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{AttachmentId, Revision, Serial};
+use switchboard_directory::{AttachmentId, Revision};
 use switchboard_push::carrier::{CarriedStream, StreamRegistration, TICK};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
 use switchboard_wire::bodies::{Applied, EndSessionBody, ErrorCode};
+use switchboard_wire::session_stream::SyncRequest;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::Message;
@@ -46,16 +46,7 @@ const REQUESTS_MAX: usize = 16;
 /// Size up to which a `sync` needs no budget, so that other requests cost no session its lease.
 const SYNC_FREE_BYTES: usize = 256 << 10;
 
-#[derive(Debug, Deserialize)]
-struct SyncBody {
-    #[serde(default)]
-    ops: Vec<OpBody>,
-    seq: Option<u64>,
-    #[serde(default)]
-    pending: Vec<Serial>,
-    #[serde(default)]
-    member_rules: bool,
-}
+type SyncBody = SyncRequest<Vec<OpBody>>;
 
 /// Options of one session stream.
 #[derive(Debug, Clone, Copy)]

@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_push::carrier::Frame;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
+use switchboard_wire::session_stream::ARRAY_BYTES_MAX;
 use tokio::time::Instant;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
@@ -25,9 +26,6 @@ use crate::{Api, Error, telemetry};
 
 /// Size of the buffers of a socket, in bytes. Every idle process keeps them.
 const BUFFER_BYTES: usize = 8 << 10;
-
-/// Most bytes of a message with an array of frames.
-const ARRAY_BYTES_MAX: usize = 64 << 10;
 
 /// Longest wait for the last frames to leave.
 pub(super) const CLOSE_WITHIN: Duration = Duration::from_secs(1);

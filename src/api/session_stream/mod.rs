@@ -32,6 +32,7 @@ use switchboard_push::carrier::Carrier;
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::bodies::ErrorCode;
 use switchboard_wire::request::DirectoryRequest;
+use switchboard_wire::session_stream::PATH;
 use switchboard_wire::stream_report::StreamOrigin;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_util::sync::CancellationToken;
@@ -44,8 +45,6 @@ use crate::extract::validity::Validity;
 use crate::route::{Route, Success};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
-
-const PATH: &str = "/v1/sessions:stream";
 
 /// Age up to which the view shows that this gateway reaches the directory. An idle view is younger,
 /// and a process doubts its carrier later.

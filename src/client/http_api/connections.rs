@@ -85,6 +85,11 @@ impl Connections {
 
     /// Sends a request to the address of a turn.
     pub(super) fn send(&self, turn: usize, request: Request<Full<Bytes>>) -> ResponseFuture {
+        #[cfg(feature = "simulation")]
+        if crate::simulated::is_active() {
+            return crate::simulated::send(request);
+        }
+
         let position = turn % self.address_count();
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = pools.entry(position).or_insert_with(|| self.pool(position));

@@ -89,11 +89,11 @@ impl Endpoint {
         (host, self.uri.port_u16().unwrap_or(default_port))
     }
 
-    pub(super) fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.uri.scheme_str() == Some("https")
     }
 
-    pub(super) fn credentials(&self) -> &HeaderMap {
+    pub(crate) fn credentials(&self) -> &HeaderMap {
         &self.credentials
     }
 

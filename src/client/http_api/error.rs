@@ -90,7 +90,7 @@ impl Error {
     }
 
     /// Error of an answer without success. `is_write` says whether the request can change state.
-    pub(super) fn of_answer(api: &str, answer: &Response, is_write: bool) -> Self {
+    pub(crate) fn of_answer(api: &str, answer: &Response, is_write: bool) -> Self {
         let ErrorBody { error, more } = match serde_json::from_slice(&answer.body) {
             Ok(body) => body,
             Err(_) => foreign(answer),

@@ -35,6 +35,8 @@ pub use watch::{Watch, WatchItem};
 
 #[cfg(feature = "registry")]
 pub(crate) use builder::tls as tls_config;
+#[cfg(feature = "registry")]
+pub(crate) use push::ExtraFields;
 pub(crate) use requests::ApiRequest;
 use requests::Apis;
 

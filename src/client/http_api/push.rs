@@ -354,7 +354,7 @@ impl StoredForUsers {
 
 /// Fields of an answer that [`PushAnswer`] has no place for.
 #[derive(Deserialize)]
-struct ExtraFields {
+pub(crate) struct ExtraFields {
     #[serde(default)]
     stale: bool,
     position: Option<String>,
@@ -375,6 +375,14 @@ struct ExtraResultFields {
 }
 
 impl ExtraFields {
+    pub(crate) fn beside<A>(&self, answer: A) -> Checked<A> {
+        Checked {
+            answer,
+            is_stale: self.stale,
+            reply_errors: self.reply_errors(),
+        }
+    }
+
     fn reply_errors(&self) -> ReplyErrors {
         let mut errors = ReplyErrors {
             count: self.reply_errors,
@@ -597,11 +605,7 @@ impl Exchange {
 
     fn checked<A: DeserializeOwned>(&self) -> Result<Checked<A>, Error> {
         let extra: ExtraFields = self.read()?;
-        Ok(Checked {
-            answer: self.read()?,
-            is_stale: extra.stale,
-            reply_errors: extra.reply_errors(),
-        })
+        Ok(extra.beside(self.read()?))
     }
 }
 

@@ -182,6 +182,12 @@ impl RegistryBuilder {
 
     /// Value of the header that describes the process to operators.
     fn description(&self) -> String {
+        // A simulated run must not depend on its host and its process.
+        #[cfg(feature = "simulation")]
+        if crate::simulated::is_active() {
+            return String::from("library=switchboard-rust");
+        }
+
         let program = || {
             Some(
                 std::env::current_exe()

@@ -5,14 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt;
-use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
+use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Uri};
-use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
-use switchboard_wire::http::{APP_HEADER, SERVER_HEADER};
+use switchboard_wire::http::SERVER_HEADER;
 use switchboard_wire::session_stream::{Hello, PATH};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -71,44 +68,10 @@ impl Access {
         builder.build()
     }
 
-    /// Headers of a handshake. User and password in an address are for a proxy.
-    fn headers(&self, address: &str, description: &str) -> Result<HeaderMap, Error> {
-        let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
-        let proxy = rest.rsplit_once('@').map(|(login, _)| basic_login(login));
-        let key = Some(self.key.trim()).filter(|key| !key.is_empty());
-        let bearer = key.map(|key| format!("Bearer {key}"));
-
-        let values = [
-            (SERVER_HEADER, Some(description)),
-            (APP_HEADER, self.app.as_deref().map(str::trim)),
-            ("x-api-key", key.filter(|_| proxy.is_some())),
-            (
-                AUTHORIZATION.as_str(),
-                proxy.as_deref().or(bearer.as_deref()),
-            ),
-        ];
-        let mut headers = HeaderMap::new();
-        for (name, value) in values {
-            if let Some(value) = value {
-                let name = HeaderName::try_from(name).expect("these names are valid");
-                let mut value = HeaderValue::try_from(value).map_err(invalid)?;
-                value.set_sensitive(true);
-                headers.insert(name, value);
-            }
-        }
-        Ok(headers)
-    }
-
     fn tls(&self) -> Result<TlsConnector, Error> {
         let config = tls_config(&self.authorities, true).map_err(invalid)?;
         Ok(config.into())
     }
-}
-
-fn basic_login(login: &str) -> String {
-    let (user, password) = login.split_once(':').unwrap_or((login, ""));
-    let plain: Vec<u8> = percent_decode_str(&format!("{user}:{password}")).collect();
-    format!("Basic {}", STANDARD.encode(plain))
 }
 
 fn invalid(error: impl fmt::Display) -> Error {
@@ -159,13 +122,17 @@ impl Gateway {
         let url = endpoint.to_string();
         let (host, port) = endpoint.host();
 
+        let mut headers = endpoint.credentials().clone();
+        let description = HeaderValue::try_from(description).map_err(invalid)?;
+        headers.insert(SERVER_HEADER, description);
+
         let stream_url = format!("{}{PATH}", url.replacen("http", "ws", 1));
         Ok(Self {
             host: host.to_owned(),
             port,
             stream_uri: stream_url.parse().map_err(invalid)?,
-            headers: access.headers(address, description)?,
-            tls: url.starts_with("https").then(|| access.tls()).transpose()?,
+            headers,
+            tls: endpoint.is_encrypted().then(|| access.tls()).transpose()?,
             address_count: AtomicUsize::new(1),
             url,
         })
@@ -177,12 +144,8 @@ impl Gateway {
 
     /// Opens a stream. Consecutive turns choose different addresses of the name.
     pub(super) async fn open(&self, turn: usize) -> Result<Greeted, AttemptFailure> {
-        let tcp = self
-            .connect(turn)
-            .await
-            .map_err(AttemptFailure::transient)?;
-        let local_address = tcp.local_addr().map_err(AttemptFailure::transient)?;
-        let transport = self.secure(tcp).await.map_err(AttemptFailure::transient)?;
+        let connected = self.transport(turn).await;
+        let (transport, local_address) = connected.map_err(AttemptFailure::transient)?;
         let mut socket = self.upgrade(transport).await.map_err(failure_of)?;
 
         let hello = match socket.next().await.transpose().map_err(failure_of)? {
@@ -194,6 +157,19 @@ impl Gateway {
             hello: hello.ok_or_else(|| AttemptFailure::transient("the stream has no `hello`"))?,
             local_address,
         })
+    }
+
+    /// Opens a connection, and returns it with its own end.
+    async fn transport(&self, turn: usize) -> std::io::Result<(Box<dyn Transport>, SocketAddr)> {
+        #[cfg(feature = "simulation")]
+        if crate::simulated::is_active() {
+            let (stream, end) = crate::simulated::connect(&self.host, self.port).await?;
+            return Ok((Box::new(stream), end));
+        }
+
+        let tcp = self.connect(turn).await?;
+        let end = tcp.local_addr()?;
+        Ok((self.secure(tcp).await?, end))
     }
 
     async fn connect(&self, turn: usize) -> std::io::Result<TcpStream> {

@@ -56,6 +56,13 @@ impl Hub {
         self.update_guarded(|guarded| change(&mut guarded.state))
     }
 
+    /// Reads the state without a look at the clock.
+    #[cfg(feature = "simulation")]
+    pub(super) fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        let guarded = self.guarded.lock().unwrap_or_else(PoisonError::into_inner);
+        read(&guarded.state)
+    }
+
     pub(super) fn health(&self) -> watch::Receiver<Health> {
         self.health.subscribe()
     }

@@ -1,5 +1,6 @@
 //! Pushes and calls in the hands of the application. Each reports its outcome exactly once.
 
+use std::borrow::Cow;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -10,10 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 use switchboard_wire::http::{Ack, ReplyError, TargetStatus};
-use switchboard_wire::session_stream::{CallFailure, CallResult, Delivery, Publisher, Receipt};
+use switchboard_wire::session_stream::{CallResult, CallStatus, Delivery, Publisher};
 
 use super::Registry;
-use super::state::{FrameId, Write};
+use super::state::{FrameId, Receipt, Write};
 
 /// Data of a message.
 #[derive(Debug)]
@@ -52,11 +53,11 @@ pub(super) struct Content {
 }
 
 impl Content {
-    pub(super) fn take_from(body: &mut Delivery, extras: FrameExtras) -> Self {
-        let decoded = || Some(STANDARD.decode(body.data_b64.as_ref()?).ok()?.into());
+    pub(super) fn take_from(body: &mut Delivery<'_>, extras: FrameExtras) -> Self {
+        let decoded = || Some(STANDARD.decode(body.data_b64.as_deref()?).ok()?.into());
         let payload = match extras.binary.or_else(decoded) {
             Some(bytes) => Payload::Binary(bytes),
-            None => Payload::Json(body.data.take().unwrap_or_default()),
+            None => Payload::Json(body.data.take().map(Cow::into_owned).unwrap_or_default()),
         };
         let trace = extras.traceparent.map(|parent| Trace {
             parent,
@@ -64,8 +65,8 @@ impl Content {
         });
 
         Self {
-            id: std::mem::take(&mut body.id),
-            event: body.event.take(),
+            id: std::mem::take(&mut body.id).into_owned(),
+            event: body.event.take().map(Cow::into_owned),
             payload,
             from: body.from.take(),
             trace,
@@ -256,7 +257,7 @@ impl IncomingCall {
             registry,
             content,
             frame,
-            result: CallResult::Disconnected,
+            result: CallStatus::Disconnected.into(),
         }
     }
 
@@ -283,33 +284,20 @@ impl IncomingCall {
     /// Passes the reply of the client on. One without a JSON form becomes the error `invalid`.
     pub fn reply(mut self, reply: &impl Serialize) {
         match to_raw_value(reply) {
-            Ok(reply) => {
-                self.result = CallResult::Answered {
-                    reply: Some(reply),
-                    error: None,
-                };
-            }
+            Ok(reply) => self.result = CallResult::replied(reply),
             Err(error) => self.fail("invalid", &format!("no JSON form: {error}"), None),
         }
     }
 
     /// Passes the error of the client's handler on.
     pub fn fail(mut self, code: &str, message: &str, data: Option<&RawValue>) {
-        let failure = CallFailure {
-            code: code.to_owned(),
-            message: message.to_owned(),
-            data: data.map(RawValue::to_owned),
-        };
-        self.result = CallResult::Answered {
-            reply: None,
-            error: Some(failure),
-        };
+        self.result = CallResult::failed(code, message, data);
     }
 }
 
 impl Drop for IncomingCall {
     fn drop(&mut self) {
-        let result = std::mem::replace(&mut self.result, CallResult::Disconnected);
+        let result = std::mem::replace(&mut self.result, CallStatus::Disconnected.into());
         let hub = self.registry.hub();
         hub.update(|state| state.answer_call(self.frame, result));
     }

@@ -67,6 +67,9 @@ pub use message::{IncomingCall, Message, Trace};
 pub use options::{Options, RegisterError};
 pub use push::{PendingPush, To};
 pub use registration::{Closed, Event, Join, JoinError, Registration};
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use state::probe;
 pub use status::{ConnectionState, Health, Status};
 pub use switchboard_wire::session_stream::{Owner, Policy, Publisher};
 

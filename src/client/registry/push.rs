@@ -2,21 +2,25 @@
 
 use std::borrow::Cow;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hyper::{HeaderMap, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 use switchboard_wire::http::storing::PushBody;
-use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, PushAnswer};
+use switchboard_wire::http::{ErrorCode, PushAnswer, PushOutcome};
 use switchboard_wire::session_stream::{PushRequest, Receivers};
 use tokio::sync::oneshot;
 
 use super::Registration;
-use super::state::{EncodedPush, PushResult};
-use crate::{Error, Push};
+use super::state::{EncodedPush, PushResponse, PushResult};
+use crate::gathering::Response;
+use crate::http_api::ExtraFields;
+use crate::{Checked, Error, Push};
 
 /// Time for the result of a push, besides its own wait for the receivers.
 const RESULT_WITHIN: Duration = Duration::from_secs(20);
@@ -117,40 +121,59 @@ impl PendingPush {
     pub(super) fn new(result: oneshot::Receiver<PushResult>) -> Self {
         Self(result)
     }
+
+    /// Waits for the result, and also tells whether new clients may have been missed, and which
+    /// replies are lacking.
+    ///
+    /// # Errors
+    /// Those of the plain result.
+    pub async fn checked(self) -> Result<Checked<PushAnswer>, Error> {
+        let response = self.0.await.map_err(dropped)??;
+        let extra: ExtraFields = read(&response)?;
+        Ok(extra.beside(answer_of(&response)?))
+    }
 }
 
 impl Future for PendingPush {
     type Output = Result<PushAnswer, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let dropped = |_| Error::without_answer("the registry was dropped".to_owned(), true);
-        Pin::new(&mut self.0).poll(cx).map_err(dropped)?
+        let result = ready!(Pin::new(&mut self.0).poll(cx));
+        Poll::Ready(answer_of(&result.map_err(dropped)??))
     }
+}
+
+fn dropped(_: oneshot::error::RecvError) -> Error {
+    Error::without_answer("the registry was dropped".to_owned(), true)
+}
+
+fn read<T: DeserializeOwned>(response: &PushResponse) -> Result<T, Error> {
+    serde_json::from_str(&response.body).map_err(|error| Error::Unknown {
+        why: format!("the response can't be read: {error}"),
+    })
+}
+
+fn answer_of(response: &PushResponse) -> Result<PushAnswer, Error> {
+    let answer: PushAnswer = read(response)?;
+    if response.was_lost && answer.outcome == PushOutcome::Failed {
+        let why = "the first attempt had no response, and the next one reached nobody";
+        return Err(Error::without_answer(why.to_owned(), true));
+    }
+    Ok(answer)
 }
 
 /// Error of a response. After a lost attempt, no error shows that the push has not arrived.
 pub(super) fn error_of(status: u16, body: &str, was_lost: bool) -> Error {
-    let Ok(body) = serde_json::from_str::<ErrorBody>(body) else {
-        return Error::without_answer(format!("status {status}: {body}"), true);
+    let response = Response {
+        status: StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
+        headers: HeaderMap::new(),
+        body: Bytes::copy_from_slice(body.as_bytes()),
     };
 
-    let error = &body.error;
-    let is_unknown = was_lost
-        || error
-            .applied
-            .map_or(error.code == ErrorCode::Timeout, |a| a == Applied::Unknown);
-    let revision = body.more.get("as_of_revision").and_then(|r| r.as_u64());
-
-    match (error.code, revision) {
-        _ if is_unknown => Error::without_answer(body.error.message, true),
-        (ErrorCode::Offline, Some(as_of_revision)) => Error::Offline { as_of_revision },
-        (ErrorCode::Unavailable | ErrorCode::Timeout | ErrorCode::RateLimited, _) => {
-            Error::without_answer(body.error.message, false)
-        }
-        _ => Error::Refused {
-            status,
-            body: Box::new(body),
-        },
+    match Error::of_answer("the carrier", &response, true) {
+        unknown @ Error::Unknown { .. } => unknown,
+        error if was_lost => Error::without_answer(error.to_string(), true),
+        error => error,
     }
 }
 

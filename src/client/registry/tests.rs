@@ -308,6 +308,28 @@ async fn open_pushes_go_again_on_the_next_stream_in_order_and_with_their_keys() 
 }
 
 #[tokio::test]
+async fn the_checked_result_of_a_push_says_that_it_is_stale_and_which_replies_lack() {
+    let mut stage = stage(Options::new()).await;
+    let pending = stage.registry.push(To::User("bob"), &Push::text("hello"));
+
+    let request = stage.carrier.next("push").await;
+    let result = json!({
+        "connection": "c-2-1", "gateway": "gw-2", "status": "acked", "reply_error": "too_large",
+    });
+    let answer = json!({
+        "id": "m-1", "outcome": "delivered", "delivered": 1, "failed": 0, "queued": 0,
+        "revision": 7, "stale": true, "results": [result],
+    });
+    stage.carrier.respond(&request, 200, answer).await;
+
+    let checked = soon(pending.checked()).await.unwrap();
+    assert!(checked.is_stale);
+    assert_eq!(checked.answer.delivered, 1);
+    let reason = checked.reply_errors.connections["c-2-1"];
+    assert_eq!(reason, crate::ReplyError::TooLarge);
+}
+
+#[tokio::test]
 async fn a_carrier_that_stops_reading_is_replaced() {
     let mut stage = stage_with_lease(Options::new(), Duration::from_secs(4)).await;
     let large = Push::text(&"x".repeat(FRAME_BYTES / 2));

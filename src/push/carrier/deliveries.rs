@@ -11,18 +11,18 @@ use switchboard_wire::delivery::{
 };
 use switchboard_wire::legacy::EmptyPush;
 use switchboard_wire::peer::{MissedPushes, TargetStatus};
+use switchboard_wire::session_stream::{DeliveryKind, WRITTEN};
 use switchboard_wire::trace::Trace;
 
 use super::stream::{CarriedStream, NoResult, OnStall, Request, SentFrame};
-use crate::custom_bodies::{CallBody, Kind, PushBody, WithKind, outcome_of, result_of};
+use crate::custom_bodies::{
+    WithKind, call_with_kind, call_without_kind, outcome_of, push_for_stream, result_of,
+};
 use crate::early_results::{self, LINGER, OnEarlyResults};
 use crate::trace::log_traced;
 
 /// Type of these frames.
 const DELIVER: &str = "deliver";
-
-/// Short form of the usual result.
-const WRITTEN: &[u8] = br#""written""#;
 
 /// Messages that have entered a stream, or were refused by it.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ async fn result_of_frame(
     };
 
     match result {
-        Ok(body) if body == WRITTEN => all_written(delivery),
+        Ok(body) if is_written(&body) => all_written(delivery),
         Ok(body) => result_of(delivery, &body).unwrap_or_else(|error| {
             log_traced!(DEBUG, None, %error, "a result on a session stream can't be read");
             DeliveryFailure::NoAnswer.into()
@@ -75,6 +75,11 @@ async fn result_of_frame(
         Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
         Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
     }
+}
+
+/// Whether a result is the JSON text of [`WRITTEN`], which needs no parser.
+fn is_written(body: &[u8]) -> bool {
+    matches!(body, [b'"', text @ .., b'"'] if text == WRITTEN.as_bytes())
 }
 
 /// Whether a message has arrived once the process reads it. One for clients can still fail then.
@@ -127,11 +132,7 @@ impl CarriedStream {
 
         let send = |delivery: &Delivery| {
             let message = &delivery.message;
-            let mut body = PushBody::new(self.id.epoch, delivery).with_ack_and_timeout(message);
-            if self.has_kinds {
-                body = body.with_kind(message);
-            }
-
+            let body = push_for_stream(self.id.epoch, delivery, self.has_kinds);
             let within = Duration::from_millis(message.timeout_ms.into());
             let mut request = Request::new(DELIVER, &body, trace, within, OnStall::Send);
             request.payload = message.data.binary();
@@ -147,15 +148,11 @@ impl CarriedStream {
         let result = async {
             let trace = call.trace.as_deref();
             let within = call.answer_within();
-            let fields = CallBody::new(call);
             let request = if self.has_kinds {
-                let body = WithKind {
-                    kind: Kind::Call,
-                    fields,
-                };
+                let body = call_with_kind(call);
                 Request::new(DELIVER, &body, trace, within, OnStall::Persist)
             } else {
-                let body = fields.without_kind();
+                let body = call_without_kind(call);
                 Request::new(DELIVER, &body, trace, within, OnStall::Persist)
             };
 
@@ -181,7 +178,7 @@ impl CarriedStream {
     pub(super) fn notice(&self, fields: &MissedPushes, within: Duration) -> Request {
         if self.has_kinds {
             let body = WithKind {
-                kind: Kind::Missed,
+                kind: DeliveryKind::Missed,
                 fields,
             };
             Request::new(DELIVER, &body, None, within, OnStall::Refuse)
@@ -195,7 +192,7 @@ impl CarriedStream {
         let fields = ReleaseRequest::new(id, release);
         let request = if self.has_kinds {
             let body = WithKind {
-                kind: Kind::Release,
+                kind: DeliveryKind::Release,
                 fields,
             };
             Request::new(DELIVER, &body, None, Duration::ZERO, OnStall::Send)

@@ -4,14 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use switchboard_directory::limits::{is_optional_name, is_user};
-use switchboard_directory::{ConnectionId, Revision, Serial, scope};
+use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_wire::peer::{
     GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Subscribed,
+};
+use switchboard_wire::session_stream::{
+    Counts, Query, QueryKind, Subscriber, Subscribers, SubscriptionResult, Subscriptions, Topics,
 };
 
 use super::stream::{CarriedStream, OnStall, Request};
@@ -22,46 +23,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Most members or topics in one answer, so that it fits into a frame of the stream.
 const ENTRIES_MAX: u32 = 1024;
-
-#[derive(Deserialize)]
-struct Counts {
-    counts: Vec<u32>,
-}
-
-#[derive(Deserialize)]
-struct Topics {
-    topics: Vec<(String, u32)>,
-}
-
-#[derive(Deserialize)]
-struct Members {
-    members: Vec<MemberFields>,
-    more: bool,
-    count: u32,
-    version: u64,
-}
-
-#[derive(Deserialize)]
-struct MemberFields {
-    serial: Serial,
-    user: String,
-    device: Option<String>,
-    meta: Option<Box<RawValue>>,
-}
-
-#[derive(Deserialize)]
-struct Changes {
-    results: Vec<Change>,
-    revision: Revision,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Change {
-    Done,
-    Gone,
-    Refused,
-}
 
 impl CarriedStream {
     /// Asks the process. `None` without an answer, and for queries that only our gateways take.
@@ -87,16 +48,14 @@ impl CarriedStream {
                 after,
                 limit,
             } => {
-                let limit = limit.min(ENTRIES_MAX);
-                let query = json!({
-                    "query": "members",
-                    "topic": scope::bare(&topic),
-                    "after": after,
-                    "limit": limit,
-                });
-                let Members { members, more, .. } = self.query(query, 0).await?;
+                let limit = limit.min(ENTRIES_MAX) as usize;
+                let query = Query {
+                    after,
+                    ..members_query(&topic, limit)
+                };
+                let Subscribers { members, more, .. } = self.query(&query).await?;
                 GatewayAnswer::Members {
-                    members: self.valid_members(members, after, limit as usize),
+                    members: self.valid_members(members, after, limit),
                     more,
                 }
             }
@@ -126,13 +85,17 @@ impl CarriedStream {
         let own: Vec<_> = topics
             .iter()
             .filter(|topic| self.owns(topic))
-            .map(|topic| scope::bare(topic))
+            .map(|topic| scope::bare(topic).to_owned())
             .collect();
         let Counts { counts } = if own.is_empty() {
-            Counts { counts: Vec::new() }
+            Counts::default()
         } else {
-            self.query(json!({ "query": "counts", "topics": own }), 0)
-                .await?
+            let query = Query {
+                query: QueryKind::Counts,
+                topics: Some(own),
+                ..Query::default()
+            };
+            self.query(&query).await?
         };
 
         // The process was asked only for the topics of its app, and has no subscribers of others.
@@ -156,20 +119,21 @@ impl CarriedStream {
         connections: Option<&[ConnectionId]>,
     ) -> Option<GatewayAnswer> {
         let app = self.app.as_deref();
-        let limit = limit.min(10 * ENTRIES_MAX);
-        let query = json!({
-            "query": "topics",
-            "prefix": prefix,
-            "limit": limit,
-            "connections": connections.map(ids),
-        });
-        let Topics { topics } = self.query(query, 0).await?;
+        let limit = limit.min(10 * ENTRIES_MAX) as usize;
+        let query = Query {
+            query: QueryKind::Topics,
+            prefix: Some(prefix.to_owned()),
+            limit: Some(limit),
+            connections: connections.map(ids),
+            ..Query::default()
+        };
+        let Topics { topics } = self.query(&query).await?;
 
         let valid = topics
             .into_iter()
             .filter(|(name, _)| scope::is_topic(app, name) && name.starts_with(prefix));
         let stored = valid
-            .take(limit as usize)
+            .take(limit)
             .map(|(name, count)| (scope::stored(app, &name), count.into()));
         Some(GatewayAnswer::Most(stored.collect()))
     }
@@ -181,16 +145,14 @@ impl CarriedStream {
         timeout_ms: u32,
     ) -> Option<GatewayAnswer> {
         let limit = PRESENCE_MEMBERS_MAX;
-        let query = json!({
-            "query": "members",
-            "topic": scope::bare(topic),
-            "limit": limit,
-            "known": known,
-            "timeout_ms": timeout_ms,
-        });
-        let mut request = query_request(query, timeout_ms);
+        let query = Query {
+            known,
+            timeout_ms: Some(timeout_ms),
+            ..members_query(topic, limit)
+        };
+        let mut request = query_request(&query);
         request.is_repeatable = true;
-        let Members {
+        let Subscribers {
             members,
             more,
             count,
@@ -213,7 +175,7 @@ impl CarriedStream {
     /// Valid members after a serial, in order.
     fn valid_members(
         &self,
-        mut members: Vec<MemberFields>,
+        mut members: Vec<Subscriber<'_>>,
         after: Option<Serial>,
         limit: usize,
     ) -> Vec<Member> {
@@ -228,7 +190,7 @@ impl CarriedStream {
     }
 
     /// Member in the scope of the app, without a device or `meta` that is invalid.
-    fn member(&self, fields: MemberFields) -> Member {
+    fn member(&self, fields: Subscriber<'_>) -> Member {
         let device = fields.device.filter(|device| is_optional_name(device));
         let meta = fields
             .meta
@@ -242,7 +204,7 @@ impl CarriedStream {
                 serial: fields.serial,
             },
             user: scope::stored(self.app.as_deref(), &fields.user),
-            device: device.unwrap_or_default().into(),
+            device: device.as_deref().unwrap_or_default().into(),
             meta: meta.map(Into::into),
         }
     }
@@ -254,19 +216,24 @@ impl CarriedStream {
         begins: bool,
         timeout_ms: u32,
     ) -> Option<GatewayAnswer> {
-        let topics: Vec<_> = topics.iter().map(|topic| scope::bare(topic)).collect();
-        let query = json!({
-            "query": if begins { "subscribe" } else { "unsubscribe" },
-            "connections": ids(connections),
-            "topics": topics,
-            "timeout_ms": timeout_ms,
-        });
-        let Changes { results, revision } = self.query(query, timeout_ms).await?;
+        let names = topics.iter().map(|topic| scope::bare(topic).to_owned());
+        let query = Query {
+            query: if begins {
+                QueryKind::Subscribe
+            } else {
+                QueryKind::Unsubscribe
+            },
+            connections: Some(ids(connections)),
+            topics: Some(names.collect()),
+            timeout_ms: Some(timeout_ms),
+            ..Query::default()
+        };
+        let Subscriptions { results, revision } = self.query(&query).await?;
 
         let result = |change| match change {
-            Change::Done => Subscribed::At(revision),
-            Change::Gone => Subscribed::Gone,
-            Change::Refused => {
+            SubscriptionResult::Done => Subscribed::At(revision),
+            SubscriptionResult::Gone => Subscribed::Gone,
+            SubscriptionResult::Refused => {
                 let why = String::from("the server of this connection could not join the topics");
                 Subscribed::Refused {
                     code: String::from("unavailable"),
@@ -280,8 +247,8 @@ impl CarriedStream {
         ))
     }
 
-    async fn query<T: DeserializeOwned>(&self, body: Value, wait_ms: u32) -> Option<T> {
-        self.exchange(&query_request(body, wait_ms)).await
+    async fn query<T: DeserializeOwned>(&self, query: &Query) -> Option<T> {
+        self.exchange(&query_request(query)).await
     }
 
     async fn exchange<T: DeserializeOwned>(&self, request: &Request) -> Option<T> {
@@ -296,12 +263,16 @@ impl CarriedStream {
     }
 }
 
-/// Frame of a query, without its absent fields.
-fn query_request(mut body: Value, wait_ms: u32) -> Request {
-    if let Some(fields) = body.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
+fn members_query(topic: &str, limit: usize) -> Query {
+    Query {
+        query: QueryKind::Members,
+        topic: Some(scope::bare(topic).to_owned()),
+        limit: Some(limit),
+        ..Query::default()
     }
+}
 
-    let within = ANSWER_WITHIN + Duration::from_millis(wait_ms.into());
-    Request::new("query", &body, None, within, OnStall::Refuse)
+fn query_request(query: &Query) -> Request {
+    let wait = Duration::from_millis(query.timeout_ms.unwrap_or(0).into());
+    Request::new("query", query, None, ANSWER_WITHIN + wait, OnStall::Refuse)
 }

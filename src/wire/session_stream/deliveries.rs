@@ -1,18 +1,18 @@
-//! Bodies of `deliver` frames, and of their results.
+//! Bodies of `deliver` frames. A `deliver_url` gets the same fields.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::receipt::{Ack, ReplyError, TargetStatus};
-
-/// Short result: all connections have the push, or the process has taken it.
-pub const WRITTEN: &str = "written";
+use super::{is_default, present};
+use crate::receipt::Ack;
 
 /// Start of the id of a keyed message in version 1.
 const KEYED_PREFIX: &str = "m-k-";
 
-/// Kind of a delivery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+/// Kind of a delivery. That of a push is the field with its receivers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeliveryKind {
     /// Push to named connections.
@@ -46,61 +46,91 @@ pub struct Publisher {
     pub connection: String,
 }
 
-/// Body of a delivery of any kind. Each kind has only some of the fields.
-#[derive(Debug, Default, Deserialize)]
+/// Body of a delivery of any kind. Each kind has only some of the fields. A carrier borrows them
+/// from its message, and a process reads its own copies.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Delivery {
+pub struct Delivery<'a> {
     /// Kind; version 1 leaves it out.
+    #[serde(skip_serializing_if = "is_default")]
     pub kind: Option<DeliveryKind>,
-    /// Id of a message or a call.
-    pub id: String,
     /// Whether the message may come again with the same id.
+    #[serde(skip_serializing_if = "is_default")]
     pub keyed: bool,
+    /// Id of a message or a call.
+    pub id: Cow<'a, str>,
     /// Receivers of a push or a notice.
+    #[serde(skip_serializing_if = "is_default")]
     pub connections: Vec<String>,
     /// Connection of a call or a release.
+    #[serde(skip_serializing_if = "is_default")]
     pub connection: String,
     /// Topic of a broadcast.
-    pub topic: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub topic: Option<Cow<'a, str>>,
     /// Topics of a broadcast or a notice.
-    pub topics: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub topics: Vec<Cow<'a, str>>,
+    /// Session of a message to the process itself.
+    #[serde(skip_serializing_if = "is_default")]
+    pub session: Option<String>,
     /// Whether a broadcast or a notice is for all clients.
+    #[serde(skip_serializing_if = "is_default")]
     pub all: bool,
     /// Only these devices get a broadcast; empty: all.
-    pub devices: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub devices: Vec<Cow<'a, str>>,
     /// Connections that a broadcast leaves out.
+    #[serde(skip_serializing_if = "is_default")]
     pub except: Vec<String>,
     /// Topics whose subscribers a broadcast leaves out.
-    pub except_topics: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub except_topics: Vec<Cow<'a, str>>,
+    /// Connections that a broadcast should reach in a second; 0: all at once.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rate_per_s: u32,
     /// Name of the message or call.
-    pub event: Option<String>,
-    /// Payload in JSON.
-    #[serde(deserialize_with = "present")]
-    pub data: Option<Box<RawValue>>,
-    /// Binary payload in base64.
-    pub data_b64: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub event: Option<Cow<'a, str>>,
     /// Sender of a published message.
+    #[serde(skip_serializing_if = "is_default")]
     pub from: Option<Publisher>,
+    /// Whether the message may be dropped without a notice.
+    #[serde(skip_serializing_if = "is_default")]
+    pub volatile: bool,
+    /// Payload in JSON.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub data: Option<Cow<'a, RawValue>>,
+    /// Binary payload in base64.
+    #[serde(skip_serializing_if = "is_default")]
+    pub data_b64: Option<Cow<'a, str>>,
+    /// Revision of the grant that the sender has seen.
+    #[serde(skip_serializing_if = "is_default")]
+    pub granted: Option<u64>,
     /// Condition for which the sender waits.
+    #[serde(skip_serializing_if = "is_default")]
     pub ack: Ack,
     /// Time for the result, in ms, unless it is the usual one.
-    pub timeout_ms: Option<u64>,
-    /// Close code of a release.
+    #[serde(skip_serializing_if = "is_default")]
+    pub timeout_ms: Option<u32>,
+    /// Close code of a release, which a carrier writes as a `ReleaseRequest`.
+    #[serde(skip_serializing)]
     pub code: u16,
     /// Reason of a release, which can exceed a close frame.
+    #[serde(skip_serializing)]
     pub reason: Option<String>,
-    #[serde(rename = "type")]
-    first_version_type: Option<String>,
-    call: Option<Box<Delivery>>,
-    missed: Option<Box<Delivery>>,
-    session: Option<String>,
+    /// Mark of a release in version 1.
+    #[serde(rename = "type", skip_serializing)]
+    pub first_version_type: Option<String>,
+    /// Call in version 1.
+    #[serde(skip_serializing)]
+    pub call: Option<Box<Self>>,
+    /// Notice in version 1.
+    #[serde(skip_serializing)]
+    pub missed: Option<Box<Self>>,
 }
 
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::<RawValue>::deserialize(from).map(Some)
-}
-
-impl Delivery {
+impl Delivery<'_> {
     /// Kind and fields of the delivery, also of one in a form of version 1.
     #[must_use]
     pub fn with_kind(mut self) -> (DeliveryKind, Self) {
@@ -113,11 +143,18 @@ impl Delivery {
         if let Some(missed) = self.missed {
             return (DeliveryKind::Missed, *missed);
         }
+        if self.first_version_type.as_deref() == Some("release") {
+            return (DeliveryKind::Release, self);
+        }
 
         self.keyed = self.id.starts_with(KEYED_PREFIX);
-        let kind = if self.first_version_type.as_deref() == Some("release") {
-            DeliveryKind::Release
-        } else if self.topics.is_some() {
+        (self.kind_of_push(), self)
+    }
+
+    /// Kind of a push, as its receivers show it.
+    #[must_use]
+    pub fn kind_of_push(&self) -> DeliveryKind {
+        if !self.topics.is_empty() {
             DeliveryKind::Topics
         } else if self.topic.is_some() {
             DeliveryKind::Topic
@@ -127,92 +164,6 @@ impl Delivery {
             DeliveryKind::Session
         } else {
             DeliveryKind::Connections
-        };
-        (kind, self)
-    }
-}
-
-/// Outcome of a push at one socket.
-#[derive(Debug, Clone, Serialize)]
-pub struct Receipt {
-    /// Status of the message.
-    pub status: TargetStatus,
-    /// Reply of a client that has acknowledged the message.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reply: Option<Box<RawValue>>,
-    /// Reason why that reply is lacking.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reply_error: Option<ReplyError>,
-}
-
-impl From<TargetStatus> for Receipt {
-    fn from(status: TargetStatus) -> Self {
-        Self {
-            status,
-            reply: None,
-            reply_error: None,
         }
     }
-}
-
-/// Element of `results` in the result of a push to named connections.
-#[derive(Debug, Serialize)]
-pub struct ConnectionResult {
-    /// The connection.
-    pub connection: String,
-    /// Outcome of the push there.
-    #[serde(flatten)]
-    pub receipt: Receipt,
-}
-
-/// Result of a broadcast, or of a message to the process.
-#[derive(Debug, Default, Serialize)]
-pub struct BroadcastResult {
-    /// Connections that have the message.
-    pub delivered: u64,
-    /// Those of them that have acknowledged it.
-    pub acked: u64,
-    /// Connections that lack the message.
-    pub failed: u64,
-    /// Connections that `except` has left out.
-    pub excepted: u64,
-}
-
-/// Field `call` of the result of a call. The last four promise that nothing was written.
-#[derive(Debug, Serialize)]
-#[serde(tag = "status", rename_all = "snake_case")]
-pub enum CallResult {
-    /// The client has answered.
-    Answered {
-        /// Result of its handler.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        reply: Option<Box<RawValue>>,
-        /// Failure of its handler.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        error: Option<CallFailure>,
-    },
-    /// The time is over.
-    Timeout,
-    /// The connection has ended before the answer.
-    Disconnected,
-    /// The process has no such connection.
-    Gone,
-    /// The connection is exclusive, and has no grant or no lease.
-    Fenced,
-    /// The client takes no calls.
-    Unsupported,
-    /// Too many calls are open.
-    Busy,
-}
-
-/// Failure of the handler of a call.
-#[derive(Debug, Serialize)]
-pub struct CallFailure {
-    /// Code for programs.
-    pub code: String,
-    /// Message for people.
-    pub message: String,
-    /// Further facts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub data: Option<Box<RawValue>>,
 }

@@ -1,25 +1,36 @@
-//! Frames of a session stream, which `docs/reference/session-stream.md` describes.
+//! Frames of a session stream, which `docs/reference/session-stream.md` describes. The carrier and
+//! the registry of the SDK both use these types.
+//!
+//! Three bodies also belong to HTTP routes: operations, renewals and pushes. The server has its own
+//! types for them, with the checks and the schemas of these routes.
 //!
 //! Payloads stay raw JSON, so no payload can make a frame unreadable.
 
 mod deliveries;
 mod queries;
+mod results;
 mod session;
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-pub use deliveries::{
-    BroadcastResult, CallFailure, CallResult, ConnectionResult, Delivery, DeliveryKind, Publisher,
-    Receipt, WRITTEN,
+pub use deliveries::{Delivery, DeliveryKind, Publisher};
+pub use queries::{
+    Counts, Query, QueryKind, Subscriber, Subscribers, SubscriptionResult, Subscriptions, Topics,
 };
-pub use queries::{Query, QueryKind, QueryResult, Subscriber, SubscriptionResult};
+pub use results::{
+    BroadcastResult, CallResult, CallResultBody, CallStatus, ConnectionResult, ConnectionResults,
+    WRITTEN,
+};
 pub use session::{
     Attach, EndReason, Failure, MemberRules, Operation, OperationResult, Owner, Per, Policy,
-    Renewal, SocketFields, SyncRequest,
+    Renewal, SocketFields, SyncRequest, default_lease_ms,
 };
+
+/// Version of the protocol. A carrier refuses the fields of later versions in an `attach`.
+pub const VERSION: u32 = 2;
 
 /// Path at which a gateway takes streams.
 pub const PATH: &str = "/v1/sessions:stream";
@@ -28,7 +39,8 @@ pub const PATH: &str = "/v1/sessions:stream";
 pub const ARRAY_BYTES_MAX: usize = 64 << 10;
 
 /// First frame of a carrier.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "type", rename = "hello")]
 pub struct Hello {
     /// Version of the protocol; version 1 leaves it out.
     pub version: Option<u32>,
@@ -99,9 +111,12 @@ pub struct CarrierFrame<'a> {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ProcessFrame<'a> {
     /// First request of a stream.
-    Attach { id: u64, body: Attach<'a> },
+    Attach { id: u64, body: Attach },
     /// Renewal of the lease, with a batch of operations.
-    Sync { id: u64, body: SyncRequest<'a> },
+    Sync {
+        id: u64,
+        body: SyncRequest<&'a [Operation]>,
+    },
     /// End of the session.
     End {
         id: u64,
@@ -162,4 +177,13 @@ pub fn split_binary(message: &[u8]) -> Option<(&str, usize)> {
 pub fn join_binary(json: &str, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(json.len()).expect("frames have a limit");
     [&length.to_be_bytes(), json.as_bytes(), payload].concat()
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Value of a field that is present, even if it is `null`.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
 }

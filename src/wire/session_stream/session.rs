@@ -5,50 +5,61 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::is_default;
 use crate::http::ReleaseRequest;
 
 /// Body of an `attach`.
-#[derive(Debug, Serialize)]
-pub struct Attach<'a> {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Attach {
     /// Name of the process.
-    pub gateway: &'a str,
+    pub gateway: String,
     /// Random identity of the process.
-    pub nonce: &'a str,
+    pub nonce: String,
     /// Number of this attempt, from 1.
     pub attachment: u64,
     /// Session of the latest response.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub session: Option<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub session: Option<String>,
     /// URL for clients.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub url: Option<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub url: Option<String>,
     /// Length of the lease, in ms.
-    pub lease_ms: u128,
+    #[serde(default = "default_lease_ms")]
+    pub lease_ms: u32,
     /// Whether the carrier may send arrays of frames.
+    #[serde(default)]
     pub arrays: bool,
     /// Whether deliveries name their kind. Since version 2, like the fields below.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub kinds: bool,
-    /// Own end of the TCP connection.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub socket: Option<std::net::SocketAddr>,
+    /// An end of the TCP connection, as the process sees it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub socket: Option<String>,
     /// Time from the close of the stream to the end of the session, in ms.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reattach_ms: Option<u128>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub reattach_ms: Option<u32>,
 }
 
-/// Body of a `sync`.
-#[derive(Debug, Serialize)]
-pub struct SyncRequest<'a> {
+/// Lease of a session that names none, in ms.
+#[must_use]
+pub fn default_lease_ms() -> u32 {
+    3000
+}
+
+/// Body of a `sync`, with a list of operations in the form of its writer or its reader.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SyncRequest<List: Default> {
     /// Operations, in order.
-    pub ops: &'a [Operation],
+    #[serde(default)]
+    pub ops: List,
     /// Number of the batch, if there are operations.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "is_default")]
     pub seq: Option<u64>,
     /// Serials of connections that wait for a grant.
-    pub pending: &'a [u64],
+    #[serde(default)]
+    pub pending: Vec<u64>,
     /// Whether the response should have the patterns of the member rules.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub member_rules: bool,
 }
 
@@ -92,15 +103,11 @@ pub struct SocketFields {
     /// Policy.
     pub policy: Policy,
     /// Scope of the policy.
-    #[serde(skip_serializing_if = "is_per_user")]
+    #[serde(skip_serializing_if = "is_default")]
     pub per: Per,
     /// Most connections of the user, with the policy `multi`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
-}
-
-fn is_per_user(per: &Per) -> bool {
-    *per == Per::User
 }
 
 /// Reason for the end of a connection, for watches and the history.

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
 use switchboard_wire::http::CallBody;
-use switchboard_wire::session_stream::{CallFailure, CallResult, Delivery};
+use switchboard_wire::session_stream::{CallResult, CallResultBody, CallStatus, Delivery};
 
 use super::mailbox::Queued;
 use super::open_frames::Work;
@@ -24,16 +23,17 @@ pub(super) struct OpenCall {
     is_taken: bool,
 }
 
-#[derive(Serialize)]
-struct ResultBody {
-    call: CallResult,
+fn body_of(result: impl Into<CallResult>) -> CallResultBody {
+    CallResultBody {
+        call: Some(result.into()),
+    }
 }
 
 impl State {
-    pub(super) fn begin_call(&mut self, frame: FrameId, body: &Delivery, content: Content) {
+    pub(super) fn begin_call(&mut self, frame: FrameId, body: &Delivery<'_>, content: Content) {
         let serial = match self.callee(&body.connection) {
             Ok(serial) => serial,
-            Err(call) => return self.link.answer(frame, &ResultBody { call }),
+            Err(status) => return self.link.answer(frame, &body_of(status)),
         };
 
         let call = OpenCall {
@@ -41,7 +41,7 @@ impl State {
             serial,
             is_taken: false,
         };
-        let within = Duration::from_millis(body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS));
+        let within = Duration::from_millis(body.timeout_ms.map_or(CallBody::TIMEOUT_MS, u64::from));
         self.open.insert(frame, self.now + within, Work::Call(call));
         self.calls.insert((serial, frame));
         self.enqueue(serial, Queued::Call(frame, Arc::new(content)));
@@ -50,7 +50,7 @@ impl State {
     /// Hands a queued call to the application, unless the call has ended or its socket is fenced.
     pub(super) fn take_call(&mut self, frame: FrameId, is_fenced: bool) -> bool {
         if is_fenced {
-            self.answer_call(frame, CallResult::Fenced);
+            self.answer_call(frame, CallStatus::Fenced.into());
         }
 
         let Some(Work::Call(call)) = self.open.get_mut(frame) else {
@@ -66,32 +66,24 @@ impl State {
             return;
         };
         self.calls.remove(&(call.serial, frame));
-        if self.link.try_answer(frame, &ResultBody { call: result }) {
+        if self.link.try_answer(frame, &body_of(result)) {
             return;
         }
 
-        let failure = CallFailure {
-            code: "too_large".to_owned(),
-            message: "the answer exceeds the largest frame".to_owned(),
-            data: None,
-        };
-        let call = CallResult::Answered {
-            reply: None,
-            error: Some(failure),
-        };
-        self.link.answer(frame, &ResultBody { call });
+        let failure = CallResult::failed("too_large", "the answer exceeds the largest frame", None);
+        self.link.answer(frame, &body_of(failure));
     }
 
-    /// Ends a call without an answer. A caller that has given up needs no `result`.
+    /// Ends a call without an answer. A caller that has given up needs no `status`.
     pub(super) fn interrupt_call(
         &mut self,
         frame: FrameId,
         call: OpenCall,
-        result: Option<CallResult>,
+        status: Option<CallStatus>,
     ) {
         self.calls.remove(&(call.serial, frame));
-        if let Some(call) = result {
-            self.link.answer(frame, &ResultBody { call });
+        if let Some(status) = status {
+            self.link.answer(frame, &body_of(status));
         }
         if call.is_taken {
             self.tell(call.serial, Queued::CallEnded(call.id));
@@ -107,12 +99,12 @@ impl State {
 
         for frame in frames {
             if let Some(Work::Call(call)) = self.open.remove(frame) {
-                let result = if call.is_taken {
-                    CallResult::Disconnected
+                let status = if call.is_taken {
+                    CallStatus::Disconnected
                 } else {
-                    CallResult::Gone
+                    CallStatus::Gone
                 };
-                self.interrupt_call(frame, call, Some(result));
+                self.interrupt_call(frame, call, Some(status));
             }
         }
     }
@@ -124,16 +116,16 @@ impl State {
     }
 
     /// Socket of a connection, if it can take a call now.
-    fn callee(&mut self, connection: &str) -> Result<Serial, CallResult> {
-        let serial = self.session.find(connection).ok_or(CallResult::Gone)?;
+    fn callee(&mut self, connection: &str) -> Result<Serial, CallStatus> {
+        let serial = self.session.find(connection).ok_or(CallStatus::Gone)?;
         if !self.session.socket(serial).is_some_and(|s| s.takes_calls) {
-            Err(CallResult::Unsupported)
+            Err(CallStatus::Unsupported)
         } else if self.is_fenced(serial) {
-            Err(CallResult::Fenced)
+            Err(CallStatus::Fenced)
         } else if self.calls.len() >= CALLS_MAX || self.calls_of(serial).count() >= PER_SOCKET_MAX {
-            Err(CallResult::Busy)
+            Err(CallStatus::Busy)
         } else if !self.has_room(serial) {
-            Err(CallResult::Gone)
+            Err(CallStatus::Gone)
         } else {
             Ok(serial)
         }

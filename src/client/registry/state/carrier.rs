@@ -13,6 +13,8 @@ use switchboard_wire::session_stream::{
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
 
+#[cfg(feature = "simulation")]
+use super::probe::Step;
 use super::session::RETRY_AFTER;
 use super::stream::Stream;
 use super::{FrameId, Moment, State, StreamId};
@@ -123,16 +125,16 @@ impl State {
         };
         let reattach = self.identity.reattach.filter(|_| is_new);
         let body = Attach {
-            gateway: &self.identity.name,
-            nonce,
+            gateway: self.identity.name.clone(),
+            nonce: nonce.clone(),
             attachment: attachments.number,
-            session: self.session.id.as_deref().filter(|_| !starts_over),
-            url: self.identity.url.as_deref(),
-            lease_ms: self.identity.lease.as_millis(),
+            session: self.session.id.clone().filter(|_| !starts_over),
+            url: self.identity.url.clone(),
+            lease_ms: millis(self.identity.lease),
             arrays: true,
             kinds: is_new,
-            socket: is_new.then_some(socket),
-            reattach_ms: reattach.map(|within| within.as_millis()),
+            socket: is_new.then(|| socket.to_string()),
+            reattach_ms: reattach.map(millis),
         };
 
         let id = self.link.next_id();
@@ -141,6 +143,8 @@ impl State {
         self.link.streams.insert(id, stream);
 
         let nonce = Some(nonce.clone());
+        #[cfg(feature = "simulation")]
+        self.observe(id, || Step::Attach);
         Ok((id, self.expect_response(id, id, nonce)))
     }
 
@@ -207,6 +211,8 @@ impl State {
 
     /// Forgets a stream, whichever side has closed it.
     pub(crate) fn close_stream(&mut self, id: StreamId, closed: &Closed) {
+        #[cfg(feature = "simulation")]
+        self.observe(id, || Step::Closed(closed.code));
         let Some(stream) = self.link.streams.remove(&id) else {
             return;
         };
@@ -276,15 +282,17 @@ impl State {
             }
             (CarrierFrameType::Cancel, Some(seq), _) => self.cancel(FrameId { stream: id, seq }),
             (CarrierFrameType::Move, ..) => stream.is_leaving = true,
-            (CarrierFrameType::Cutover, ..) => {
-                let earlier: Vec<_> = self.link.streams.range(..id).map(|(id, _)| *id).collect();
-                for earlier in earlier {
-                    self.close_stream(earlier, &Closed::new(1000, ""));
-                }
-            }
+            (CarrierFrameType::Cutover, ..) => self.close_streams_before(id),
             _ => {}
         }
         Ok(())
+    }
+
+    pub(super) fn close_streams_before(&mut self, id: StreamId) {
+        let earlier: Vec<_> = self.link.streams.range(..id).map(|(id, _)| *id).collect();
+        for earlier in earlier {
+            self.close_stream(earlier, &Closed::new(1000, ""));
+        }
     }
 
     /// Time at which the next `sync` is due, or the open one is late.
@@ -355,12 +363,19 @@ impl State {
         if let SyncState::Sent { id, at } = self.attachments.sync
             && (id, self.link.current) == (re, Some(stream))
         {
+            #[cfg(feature = "simulation")]
+            self.observe(stream, || Step::Synced(status, body.to_owned()));
             return self.settle_sync(at, status, body);
         }
         let Some(request) = self.attachments.request.take_if(|open| open.id == re) else {
             self.settle_push(re, status, body);
             return Ok(());
         };
+
+        #[cfg(feature = "simulation")]
+        if request.nonce.is_some() {
+            self.observe(stream, || Step::Attached(status, body.to_owned()));
+        }
 
         let mut outcome = Ok(());
         if status >= 300 {
@@ -458,4 +473,8 @@ impl State {
         self.session.lapse();
         self.health.lose();
     }
+}
+
+fn millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }

@@ -1,21 +1,22 @@
 //! Pushes on their way to the sockets of a process: once, and within the time of the push.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::http::{Ack, ReplyError, TargetStatus};
 use switchboard_wire::session_stream::{
-    BroadcastResult, ConnectionResult, Delivery, DeliveryKind, EndReason, Receipt, WRITTEN,
+    BroadcastResult, ConnectionResult, ConnectionResults, Delivery, DeliveryKind, EndReason,
+    WRITTEN,
 };
 
 use super::mailbox::Queued;
 use super::open_frames::Work;
 use super::recent_writes::{Earlier, WriteKey};
-use super::{FrameId, PROCESS, Serial, State};
+use super::{FrameId, PROCESS, Receipt, Serial, State};
 use crate::registry::Closed;
 use crate::registry::message::{Content, FrameExtras};
 
@@ -54,15 +55,10 @@ enum Tally {
     Broadcast(BroadcastResult),
 }
 
-#[derive(Serialize)]
-struct Results<'a> {
-    results: &'a [ConnectionResult],
-}
-
 impl Tally {
     fn note(&mut self, position: usize, receipt: Receipt) {
         match self {
-            Self::Connections(results) => results[position].receipt = receipt,
+            Self::Connections(results) => receipt.enter(&mut results[position]),
             Self::Broadcast(counts) => {
                 let is_acked = receipt.status == TargetStatus::Acked;
                 if is_acked || receipt.status == TargetStatus::Written {
@@ -80,7 +76,7 @@ type Receiver = (Option<Serial>, Option<Arc<str>>);
 
 impl State {
     /// Starts a delivery. Its result follows at once, or when the sockets have taken it.
-    pub(super) fn deliver(&mut self, frame: FrameId, body: Delivery, extras: FrameExtras) {
+    pub(super) fn deliver(&mut self, frame: FrameId, body: Delivery<'_>, extras: FrameExtras) {
         let (kind, mut body) = body.with_kind();
         match kind {
             DeliveryKind::Call => {
@@ -98,7 +94,7 @@ impl State {
                 return self.begin_push(frame, kind, body, &Arc::new(content));
             }
         }
-        self.link.answer(frame, &Results { results: &[] });
+        self.link.answer(frame, &ConnectionResults::default());
     }
 
     /// Notes the outcome of a write that has waited for its socket.
@@ -118,25 +114,27 @@ impl State {
 
     /// Sends the result of a push.
     pub(super) fn end_push(&mut self, frame: FrameId, push: OpenPush) {
-        let mut results = match push.tally {
+        let results = match push.tally {
             Tally::Broadcast(counts) => return self.link.answer(frame, &counts),
             Tally::Connections(results) => results,
         };
 
-        let is_written = |result: &ConnectionResult| result.receipt.status == TargetStatus::Written;
+        let is_written = |result: &ConnectionResult| result.status == TargetStatus::Written;
         if !results.is_empty() && results.iter().all(is_written) {
             return self.link.answer(frame, &WRITTEN);
         }
-        if self.link.try_answer(frame, &Results { results: &results }) {
+
+        let mut body = ConnectionResults { results };
+        if self.link.try_answer(frame, &body) {
             return;
         }
 
-        for ConnectionResult { receipt, .. } in &mut results {
-            if receipt.reply.take().is_some() {
-                receipt.reply_error = Some(ReplyError::TooLarge);
+        for result in &mut body.results {
+            if result.reply.take().is_some() {
+                result.reply_error = Some(ReplyError::TooLarge);
             }
         }
-        self.link.answer(frame, &Results { results: &results });
+        self.link.answer(frame, &body);
     }
 
     /// Puts an event into the mailbox of an open socket, unless the socket is too slow.
@@ -174,7 +172,7 @@ impl State {
         &mut self,
         frame: FrameId,
         kind: DeliveryKind,
-        mut body: Delivery,
+        mut body: Delivery<'_>,
         content: &Arc<Content>,
     ) {
         let (receivers, tally) = self.receivers(kind, &mut body);
@@ -209,7 +207,9 @@ impl State {
         if push.open == 0 {
             self.end_push(frame, push);
         } else {
-            let within = body.timeout_ms.map_or(RESULT_WITHIN, Duration::from_millis);
+            let within = body
+                .timeout_ms
+                .map_or(RESULT_WITHIN, |ms| Duration::from_millis(ms.into()));
             self.open.insert(frame, self.now + within, Work::Push(push));
         }
     }
@@ -278,13 +278,15 @@ impl State {
         }
     }
 
-    fn receivers(&self, kind: DeliveryKind, body: &mut Delivery) -> (Vec<Receiver>, Tally) {
+    fn receivers(&self, kind: DeliveryKind, body: &mut Delivery<'_>) -> (Vec<Receiver>, Tally) {
         if kind == DeliveryKind::Connections {
             let ids = std::mem::take(&mut body.connections);
             let receivers = ids.iter().map(|id| (self.session.find(id), None)).collect();
             let unanswered = |connection| ConnectionResult {
                 connection,
-                receipt: TargetStatus::Timeout.into(),
+                status: TargetStatus::Timeout,
+                reply: None,
+                reply_error: None,
             };
             let results = ids.into_iter().map(unanswered).collect();
             return (receivers, Tally::Connections(results));
@@ -309,13 +311,14 @@ impl State {
     }
 
     /// Sockets of a broadcast, each under the first of the topics that it has.
-    fn audience(&self, kind: DeliveryKind, body: &Delivery) -> Vec<Receiver> {
+    fn audience(&self, kind: DeliveryKind, body: &Delivery<'_>) -> Vec<Receiver> {
         let topics = &self.session.topics;
-        let has_any =
-            |serial, names: &[String]| names.iter().any(|name| topics.get(serial, name).is_some());
+        let has_any = |serial, names: &[Cow<'_, str>]| {
+            names.iter().any(|name| topics.get(serial, name).is_some())
+        };
         let is_meant = |serial: &Serial| {
             let device = || self.session.socket(*serial)?.fields.device.as_deref();
-            let has_device = |name: &String| name == device().unwrap_or_default();
+            let has_device = |name: &Cow<'_, str>| name == device().unwrap_or_default();
             (body.devices.is_empty() || body.devices.iter().any(has_device))
                 && !has_any(*serial, &body.except_topics)
         };
@@ -325,7 +328,11 @@ impl State {
             return serials.map(|serial| (Some(serial), None)).collect();
         }
 
-        let names = body.topics.as_deref().unwrap_or(body.topic.as_slice());
+        let names = if kind == DeliveryKind::Topic {
+            body.topic.as_slice()
+        } else {
+            &body.topics
+        };
         let mut reached = HashSet::new();
         let mut audience = Vec::new();
         for name in names.iter().filter_map(|name| topics.name(name)) {
@@ -338,14 +345,14 @@ impl State {
         audience
     }
 
-    fn tell_missed(&mut self, notice: &Delivery) {
+    fn tell_missed(&mut self, notice: &Delivery<'_>) {
         let mut serials = BTreeSet::new();
         if notice.all {
             serials.extend(self.session.serials());
         }
         let named = notice.connections.iter();
         serials.extend(named.filter_map(|id| self.session.find(id)));
-        for topic in notice.topics.iter().flatten() {
+        for topic in &notice.topics {
             serials.extend(self.session.topics.subscribers(topic, 0));
         }
 

@@ -11,8 +11,11 @@ mod losses;
 mod mailbox;
 mod members;
 mod open_frames;
+#[cfg(feature = "simulation")]
+pub mod probe;
 mod pushes;
 mod queries;
+mod receipt;
 mod recent_writes;
 mod rules;
 mod session;
@@ -23,12 +26,13 @@ mod topics;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use switchboard_wire::session_stream::CallResult;
+use switchboard_wire::session_stream::CallStatus;
 
 pub(super) use carrier::Identity;
 pub(super) use deliveries::Write;
 pub(super) use mailbox::Queued;
-pub(super) use pushes::{EncodedPush, PushResult};
+pub(super) use pushes::{EncodedPush, PushResponse, PushResult};
+pub(super) use receipt::Receipt;
 pub(super) use topics::Ticket;
 
 use super::{Closed, ConnectionState, Health, Status};
@@ -107,6 +111,8 @@ pub(super) struct State {
     hasher: KeyedHasher,
     queued_writes: usize,
     dropped_writes: u64,
+    #[cfg(feature = "simulation")]
+    observer: probe::Observer,
 }
 
 impl State {
@@ -138,6 +144,8 @@ impl State {
             hasher: KeyedHasher::new(),
             queued_writes: 0,
             dropped_writes: 0,
+            #[cfg(feature = "simulation")]
+            observer: probe::Observer::default(),
         }
     }
 
@@ -300,7 +308,7 @@ impl State {
     fn finish(&mut self, frame: FrameId) {
         match self.open.remove(frame) {
             Some(Work::Push(push)) => self.end_push(frame, push),
-            Some(Work::Call(call)) => self.interrupt_call(frame, call, Some(CallResult::Timeout)),
+            Some(Work::Call(call)) => self.interrupt_call(frame, call, Some(CallStatus::Timeout)),
             Some(Work::Watch(page)) => self.end_watch(frame, &page, true),
             Some(Work::Subscribe(request)) => self.end_subscribe(frame, request),
             None => {}

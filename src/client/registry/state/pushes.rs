@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use switchboard_wire::http::{PushAnswer, PushOutcome};
 use switchboard_wire::session_stream::{Hello, Receivers};
 use tokio::sync::oneshot;
 
@@ -29,7 +28,15 @@ const SWEEP_EVERY: Duration = Duration::from_millis(100);
 /// Statuses after which only the sender can tell the receivers of the loss.
 const LOST_STATUSES: [u16; 2] = [429, 503];
 
-pub(crate) type PushResult = Result<PushAnswer, Error>;
+pub(crate) type PushResult = Result<PushResponse, Error>;
+
+/// Success of a push, which its caller reads outside the lock.
+#[derive(Debug)]
+pub(crate) struct PushResponse {
+    pub(crate) body: String,
+    /// Whether an earlier attempt had no response.
+    pub(crate) was_lost: bool,
+}
 
 /// Push that is ready for a stream.
 #[derive(Debug)]
@@ -184,8 +191,11 @@ impl State {
 
         let is_awaited = outgoing.caller.as_ref().is_ok_and(|c| !c.is_closed());
         if status < 300 {
-            let result = is_awaited.then(|| answer_of(body, outgoing.was_lost));
-            return self.pushes.settle(&mut outgoing, "", result);
+            let response = is_awaited.then(|| PushResponse {
+                body: body.to_owned(),
+                was_lost: outgoing.was_lost,
+            });
+            return self.pushes.settle(&mut outgoing, "", response.map(Ok));
         }
 
         let error = error_of(status, body, outgoing.was_lost);
@@ -252,16 +262,4 @@ impl State {
         self.log.refusal(&kind, line, self.now);
         self.pushes.settle(&mut outgoing, "", Some(Err(error)));
     }
-}
-
-fn answer_of(body: &str, was_lost: bool) -> PushResult {
-    let answer: PushAnswer = serde_json::from_str(body).map_err(|error| Error::Unknown {
-        why: format!("the response can't be read: {error}"),
-    })?;
-
-    if was_lost && answer.outcome == PushOutcome::Failed {
-        let why = "the first attempt had no response, and the next one reached nobody";
-        return Err(Error::without_answer(why.to_owned(), true));
-    }
-    Ok(answer)
 }

@@ -1,11 +1,12 @@
 //! Answers to the queries of the cluster about the subscribers of topics.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use switchboard_wire::session_stream::{
-    Query, QueryKind, QueryResult, Subscriber, SubscriptionResult,
+    Counts, Query, QueryKind, Subscriber, Subscribers, SubscriptionResult, Subscriptions, Topics,
 };
 
 use super::mailbox::Queued;
@@ -60,18 +61,18 @@ impl Claims {
 
 impl State {
     pub(super) fn query(&mut self, frame: FrameId, query: Query) {
-        let deadline = self.now + Duration::from_millis(query.timeout_ms.unwrap_or(0));
+        let deadline = self.now + Duration::from_millis(query.timeout_ms.unwrap_or(0).into());
         match query.query {
             QueryKind::Counts => {
-                let count = |name: &String| self.session.topics.count(name);
-                let counts = query.topics.iter().map(count).collect();
-                self.link.answer(frame, &QueryResult::Counts { counts });
+                let count = |name: &String| narrow(self.session.topics.count(name));
+                let counts = query.topics.iter().flatten().map(count).collect();
+                self.link.answer(frame, &Counts { counts });
             }
             QueryKind::Members => {
                 let page = Page {
-                    topic: query.topic,
+                    topic: query.topic.unwrap_or_default(),
                     after: query.after.unwrap_or(0),
-                    limit: query.limit,
+                    limit: query.limit.unwrap_or(0),
                 };
                 if query.known == Some(self.session.topics.version(&page.topic)) {
                     let watchers = self.watchers.entry(page.topic.clone()).or_default();
@@ -83,7 +84,7 @@ impl State {
             }
             QueryKind::Topics => {
                 let topics = largest_topics(&self.session, &query);
-                self.link.answer(frame, &QueryResult::Topics { topics });
+                self.link.answer(frame, &Topics { topics });
             }
             QueryKind::Subscribe => {
                 let request = self.begin_subscribe(query);
@@ -93,10 +94,11 @@ impl State {
             }
             QueryKind::Unsubscribe => {
                 let ids = query.connections.iter().flatten();
-                let results = ids.map(|id| self.unsubscribe(id, &query.topics)).collect();
+                let topics = query.topics.unwrap_or_default();
+                let results = ids.map(|id| self.unsubscribe(id, &topics)).collect();
                 self.answer_subscriptions(frame, results);
             }
-            QueryKind::Other => self.link.answer(frame, &QueryResult::Empty {}),
+            QueryKind::Other => self.link.answer(frame, &serde_json::Map::new()),
         }
     }
 
@@ -142,7 +144,7 @@ impl State {
     }
 
     fn begin_subscribe(&mut self, query: Query) -> OpenSubscribe {
-        let topics = query.topics;
+        let topics = query.topics.unwrap_or_default();
         let session = &mut self.session;
         let claim = |id: &String| {
             let serial = session.find(id)?;
@@ -212,12 +214,12 @@ impl State {
 
     fn answer_subscriptions(&mut self, frame: FrameId, results: Vec<SubscriptionResult>) {
         let revision = self.session.revision;
-        let result = QueryResult::Subscriptions { results, revision };
+        let result = Subscriptions { results, revision };
         self.link.answer(frame, &result);
     }
 }
 
-fn subscribers<'a>(session: &'a Session, page: &Page) -> QueryResult<'a> {
+fn subscribers<'a>(session: &'a Session, page: &Page) -> Subscribers<'a> {
     let mut serials = session.topics.subscribers(&page.topic, page.after);
     let mut members = Vec::new();
     let mut bytes = 0;
@@ -228,23 +230,23 @@ fn subscribers<'a>(session: &'a Session, page: &Page) -> QueryResult<'a> {
         let socket = session.socket(serial).expect("a subscriber is open");
         let member = Subscriber {
             serial,
-            user: &socket.user,
-            device: socket.fields.device.as_deref(),
-            meta: socket.fields.meta.as_deref(),
+            user: Cow::from(&*socket.user),
+            device: socket.fields.device.as_deref().map(Cow::from),
+            meta: socket.fields.meta.as_deref().map(Cow::Borrowed),
         };
         bytes += serde_json::to_vec(&member).map_or(0, |json| json.len());
         members.push(member);
     }
 
-    QueryResult::Members {
+    Subscribers {
         members,
         more: serials.next().is_some(),
-        count: session.topics.count(&page.topic),
+        count: narrow(session.topics.count(&page.topic)),
         version: session.topics.version(&page.topic),
     }
 }
 
-fn largest_topics<'a>(session: &'a Session, query: &Query) -> Vec<(&'a str, usize)> {
+fn largest_topics<'a>(session: &'a Session, query: &Query) -> Vec<(Cow<'a, str>, u32)> {
     let mut counts: Vec<_> = match &query.connections {
         None => session.topics.counts().collect(),
         Some(ids) => counts_of(session, ids).into_iter().collect(),
@@ -253,8 +255,15 @@ fn largest_topics<'a>(session: &'a Session, query: &Query) -> Vec<(&'a str, usiz
     let prefix = query.prefix.as_deref().unwrap_or_default();
     counts.retain(|(name, count)| *count > 0 && name.starts_with(prefix));
     counts.sort_unstable_by_key(|(name, count)| (Reverse(*count), *name));
-    counts.truncate(query.limit);
-    counts
+
+    let largest = counts.into_iter().take(query.limit.unwrap_or(0));
+    largest
+        .map(|(name, count)| (name.into(), narrow(count)))
+        .collect()
+}
+
+fn narrow(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 /// Number of these connections in each topic.

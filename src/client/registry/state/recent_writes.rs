@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 
 use switchboard_wire::http::{ReplyError, TargetStatus};
-use switchboard_wire::session_stream::Receipt;
 
-use super::Serial;
 use super::deliveries::Write;
+use super::{Receipt, Serial};
 
 /// Least number of remembered writes, as in the gateways.
 const WRITES_MAX: usize = 65_536;

@@ -101,7 +101,7 @@ impl Session {
     }
 
     /// Body of the next `sync`.
-    pub(crate) fn next_request(&mut self, now: Moment) -> SyncRequest<'_> {
+    pub(crate) fn next_request(&mut self, now: Moment) -> SyncRequest<&[Operation]> {
         self.expect_results(now);
         if self.batch.operations.is_empty() {
             self.fill_batch(now);
@@ -122,7 +122,7 @@ impl Session {
         SyncRequest {
             ops,
             seq: (!ops.is_empty()).then_some(batch.seq),
-            pending: &batch.pending,
+            pending: batch.pending.clone(),
             member_rules: self.members.rules.is_outdated,
         }
     }
