@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::check::ledger::{ANSWER, ARRIVAL, BALANCER, NOTICE, SENDING};
-use crate::check::silent_loss::is_settled;
 use crate::history::{Client, Recorder};
 use crate::sockets::{Socket, WELCOME, open};
 
@@ -153,7 +152,6 @@ impl Correspondent {
             .observe(SENDING, &sender, json!({ "n": n, "to": to }));
 
         body["data"] = json!({ "from": sender, "n": n });
-        body["idempotency_key"] = json!(format!("{sender}/{n}"));
         write(socket, json!({ "type": "push", "id": n, "body": body })).await
     }
 
@@ -183,8 +181,11 @@ impl Correspondent {
                 }
                 Some("done") => {
                     self.answered += 1;
-                    let is_settled = is_settled(&frame["answer"]);
-                    let answer = json!({ "n": frame["re"], "settled": is_settled, "sendings": frame["sendings"] });
+                    let answer = json!({
+                        "n": frame["re"],
+                        "settled": frame["settled"],
+                        "sent_once": frame["sent_once"],
+                    });
                     self.client.observe(ANSWER, &self.sender(), answer);
                 }
                 Some(kind @ ("welcome" | "rebound" | "missed")) => {

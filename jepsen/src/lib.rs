@@ -13,7 +13,7 @@
 //! | [`report`] | folder with the verdict, charts and a timeline |
 //! | [`simulation`] | the whole cluster in one thread on simulated time |
 //! | `calls`, `residents`, `rooms`, `sockets` | clients for both kinds of runs |
-//! | `server` | WebSocket server with a session stream, for both kinds of runs |
+//! | `server` | WebSocket server on the registry of the SDK, for both kinds of runs |
 //! | [`mutants`] | changes that each break a promise or revert a fix, to test the tests |
 //!
 //! Invariants of the harness:

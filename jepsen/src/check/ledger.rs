@@ -4,7 +4,7 @@
 //! | event | key | value |
 //! |---|---|---|
 //! | [`SENDING`] | sender | `n`, which counts from 1, and the receivers in `to` |
-//! | [`ANSWER`] | sender | `n`, whether the answer is `settled`, and the number of `sendings` |
+//! | [`ANSWER`] | sender | `n`, whether the answer is `settled`, and whether the push was `sent_once` |
 //! | [`ARRIVAL`] | receiver | `from`, `n`, and whether the receiver is `at_server` |
 //! | [`NOTICE`] | receiver | `welcome`, `rebound` or `missed` |
 //!
@@ -126,7 +126,7 @@ impl<'a> Ledger<'a> {
                 }
                 ANSWER if let Some(push) = ledger.pushes.get_mut(&id) => {
                     push.is_settled = event.value["settled"] == true;
-                    push.is_sent_once = event.value["sendings"] == 1;
+                    push.is_sent_once = event.value["sent_once"] == true;
                 }
                 ARRIVAL => drop(ledger.arrivals.insert((key(event), id_of(event)))),
                 BALANCER => ledger.calm_until = ledger.calm_until.min(event.time),
@@ -210,7 +210,7 @@ mod tests {
         client.observe(NOTICE, "r", json!("welcome"));
         for n in 1..=3 {
             client.observe(SENDING, "s", json!({ "n": n, "to": ["r"] }));
-            let answer = json!({ "n": n, "settled": settled, "sendings": sendings });
+            let answer = json!({ "n": n, "settled": settled, "sent_once": sendings == 1 });
             client.observe(ANSWER, "s", answer);
         }
         for n in seen {

@@ -1,51 +1,44 @@
-//! WebSocket server that holds its session over a session stream, for real and simulated runs.
+//! WebSocket server on the registry of the SDK, for real and simulated runs.
 //!
-//! The server follows `docs/reference/session-stream.md`, and uses no code of the product for it.
 //! Its clients speak a part of the native protocol, so the clients and checkers of gateways apply.
 //!
 //! | module | content |
 //! |---|---|
-//! | `carriers` | streams, and the change from one carrier to the next |
-//! | `session` | lease and batches; the reaction to each frame of a carrier |
-//! | `table` | sockets of clients, and their topics |
-//! | `deliveries` | pushes, calls, notices and releases |
-//! | `pushes` | pushes of the server itself |
+//! | `connection` | socket of one client |
+//! | `requests` | subscriptions and pushes that clients ask for |
+//! | `promises` | checks of the exchange between the registry and its carriers |
+//! | `balancer` | load balancer in front of the carriers |
 //! | `program` | verb that runs the server as a real process |
 
-mod carriers;
-mod deliveries;
+mod balancer;
+mod connection;
 mod program;
-mod pushes;
-mod session;
-mod table;
+mod promises;
+mod requests;
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{SinkExt, StreamExt};
-use serde_json::Value;
+use fastrand::Rng;
+use switchboard::client::Registry;
+use switchboard::client::registry::probe::{Observation, Probe, ServedSocket, Step};
 use switchboard::directory::{Epoch, Policy};
 use switchboard::gateway::probe::ServedConnection;
-use switchboard::net::{self, Listener};
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use switchboard::net::Listener;
+use tokio::sync::mpsc::Receiver;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
-use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 
-use crate::sockets::{Socket, upgrade};
-use carriers::Dial;
+use balancer::Balancer;
 pub(crate) use program::{Arguments, BROKEN_PROMISE, run};
-use session::Session;
-
-/// Longest time between two checks of all timers.
-const TICK: Duration = Duration::from_millis(20);
 
 /// Settings of a server.
 pub(crate) struct Settings {
     /// Name in the cluster. It is taken until the session ends, so each start needs a new one.
     pub(crate) name: String,
+    /// Address for clients.
+    pub(crate) listen: String,
     /// HTTP APIs of the gateways, each as `host:port`.
     pub(crate) carriers: Vec<String>,
     /// Whether a load balancer stands between the server and its carriers.
@@ -55,7 +48,7 @@ pub(crate) struct Settings {
     /// Serial after which the server begins to count.
     pub(crate) used_serials: u64,
     pub(crate) seed: u64,
-    pub(crate) report: Box<dyn Fn(Report) + Send>,
+    pub(crate) report: Box<dyn Fn(Report) + Send + Sync>,
 }
 
 /// Observation of a server.
@@ -67,157 +60,129 @@ pub(crate) enum Report {
     BrokenPromise(&'static str, String),
 }
 
-/// Running server. Clones share its state.
-#[derive(Clone)]
-pub(crate) struct Server(Arc<Mutex<Session>>);
+/// Running server.
+pub(crate) struct Server {
+    settings: Settings,
+    registry: Registry,
+    probe: Probe,
+    balancer: Option<Balancer>,
+}
 
 impl Server {
     /// Creates a server, and the future that runs it.
-    pub(crate) fn new(
+    pub(crate) async fn start(
         settings: Settings,
-        listener: Listener,
-    ) -> (Self, impl Future<Output = Infallible>) {
-        let (dialer, dials) = unbounded_channel();
-        let server = Self(Arc::new(Mutex::new(Session::new(settings, dialer))));
-        (server.clone(), server.run(listener, dials))
+    ) -> io::Result<(Arc<Self>, impl Future<Output = Infallible>)> {
+        let listener = Listener::bind(&settings.listen).await?;
+        let mut balancer = None;
+        let mut addresses = settings.carriers.join(",");
+        if settings.has_balancer {
+            let own = Balancer::bind(listener.address().ip(), &settings.carriers).await?;
+            addresses = own.address().to_string();
+            balancer = Some(own);
+        }
+
+        let registry = Registry::builder(&addresses)
+            .name(&settings.name)
+            .application("jepsen")
+            .lease(settings.lease)
+            .start()
+            .map_err(io::Error::other)?;
+        let (probe, observations) = Probe::new(&registry, settings.used_serials);
+
+        let server = Arc::new(Self {
+            settings,
+            registry,
+            probe,
+            balancer,
+        });
+        Ok((Arc::clone(&server), server.run(listener, observations)))
     }
 
     /// Epoch of the session that the server believes to have.
     pub(crate) fn epoch(&self) -> Option<Epoch> {
-        self.session().table.epoch
+        self.probe.session()?.strip_prefix("s-")?.parse().ok()
     }
 
     /// Time for which the server may still serve exclusive connections, by its own clock.
     pub(crate) fn lease_left(&self) -> Duration {
-        self.session()
-            .table
-            .serve_until
-            .saturating_duration_since(Instant::now())
+        self.probe.lease_left()
     }
 
     /// Connections that the server would write a push to now.
     pub(crate) fn served(&self) -> Vec<ServedConnection> {
-        self.session().table.served()
+        let describe = |socket: ServedSocket| ServedConnection {
+            id: socket
+                .connection
+                .parse()
+                .expect("a registry forms such ids"),
+            user: socket.user.into(),
+            device: socket.device.into(),
+            granted: socket.granted,
+        };
+        self.probe.served().into_iter().map(describe).collect()
     }
 
-    /// Address of the carrier, unless the server has asked another one to attach since.
+    /// Name of the carrier, unless the server has asked another one to attach since.
     pub(crate) fn carrier(&self) -> Option<String> {
-        self.session().carriers.latest_address().map(str::to_owned)
+        self.probe.carrier()
     }
 
     /// Restarts the load balancer of the server. Returns `false` if there is none.
     pub(crate) fn restart_balancer(&self) -> bool {
-        self.act(Session::restart_balancer)
+        let Some(balancer) = &self.balancer else {
+            return false;
+        };
+
+        let what = String::from("loses its balancer for a second");
+        (self.settings.report)(Report::Event("restarts of a balancer", what));
+        balancer.restart();
+        true
     }
 
-    fn session(&self) -> MutexGuard<'_, Session> {
-        self.0
-            .lock()
-            .expect("nothing panics while it holds the session")
-    }
-
-    /// Changes the state, and sends everything that is due afterwards.
-    fn act<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
-        let mut session = self.session();
-        let result = change(&mut session);
-        session.advance();
-        result
-    }
-
-    async fn run(self, listener: Listener, mut dials: UnboundedReceiver<Dial>) -> Infallible {
-        let mut tasks = JoinSet::new();
-        loop {
-            self.act(|_| {});
-            tokio::select! {
-                biased;
-                Some(dial) = dials.recv() => drop(tasks.spawn(self.clone().hold_stream(dial))),
-                (stream, _) = listener.accept() => drop(tasks.spawn(self.clone().serve_client(stream))),
-                Some(ended) = tasks.join_next() => ended.expect("no socket panics"),
-                () = sleep(TICK) => {}
+    async fn run(
+        self: Arc<Self>,
+        listener: Listener,
+        observed: Receiver<Observation>,
+    ) -> Infallible {
+        let balancing = async {
+            match &self.balancer {
+                Some(balancer) => balancer.run().await,
+                None => std::future::pending().await,
             }
-        }
-    }
-
-    async fn hold_stream(
-        self,
-        Dial {
-            stream,
-            address,
-            frames,
-        }: Dial,
-    ) {
-        let code = match upgrade(&address, "/v1/sessions:stream").await {
-            Some(socket) => {
-                relay(socket, frames, |frame| {
-                    self.act(|session| session.read(stream, &frame))
-                })
-                .await
-            }
-            None => None,
         };
-        self.act(|session| session.closed(stream, code));
-    }
-
-    #[expect(
-        clippy::result_large_err,
-        reason = "the library chooses the type of the refusal"
-    )]
-    async fn serve_client(self, stream: net::Stream) {
-        let mut query = String::new();
-        let read_query = |request: &Request, response: Response| {
-            query.push_str(request.uri().query().unwrap_or_default());
-            Ok(response)
-        };
-        let Ok(socket) = tokio_tungstenite::accept_hdr_async(stream, read_query).await else {
-            return;
-        };
-        let (outbox, frames) = unbounded_channel();
-        let serial = self.act(|session| session.table.open(&query, outbox));
-        relay(socket, frames, |frame| {
-            self.act(|session| session.read_client(serial, &frame))
-        })
-        .await;
-        self.act(|session| session.table.remove(serial));
-    }
-}
-
-/// Writes `frames` and passes received ones to `take`, until the socket or the queue ends. Returns
-/// the close code of the other side.
-async fn relay(
-    mut socket: Socket,
-    mut frames: UnboundedReceiver<Value>,
-    take: impl Fn(Value),
-) -> Option<u16> {
-    let code = loop {
         tokio::select! {
-            biased;
-            frame = frames.recv() => match frame {
-                Some(frame) => socket.send(Message::text(frame.to_string())).await.ok()?,
-                None => break None,
-            },
-            message = socket.next() => match message?.ok()? {
-                Message::Text(text) => take(serde_json::from_str(&text).expect("a text frame is JSON")),
-                Message::Close(close) => break close.map(|close| close.code.into()),
-                _ => {}
-            },
+            never = self.accept(listener) => never,
+            never = self.judge(observed) => never,
+            never = balancing => never,
         }
-    };
-    // The socket ends with or without this frame.
-    let _ = socket.close(None).await;
-    code
-}
+    }
 
-/// Items of a JSON array; none for any other value.
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
+    async fn accept(self: &Arc<Self>, listener: Listener) -> Infallible {
+        let mut clients = JoinSet::new();
+        loop {
+            tokio::select! {
+                (stream, _) = listener.accept() => {
+                    clients.spawn(connection::serve(Arc::clone(self), stream));
+                }
+                Some(ended) = clients.join_next() => ended.expect("no socket panics"),
+            }
+        }
+    }
 
-/// Texts in a JSON array.
-fn texts(list: &Value) -> impl Iterator<Item = &str> {
-    items(list).filter_map(Value::as_str)
-}
+    async fn judge(&self, mut observed: Receiver<Observation>) -> Infallible {
+        let mut rng = Rng::with_seed(self.settings.seed);
+        loop {
+            let observation = observed.recv().await.expect("the registry lasts");
+            for report in promises::judge(&observation, self.settings.has_balancer) {
+                (self.settings.report)(report);
+            }
 
-/// Duration of a JSON number of milliseconds.
-fn millis(number: &Value) -> Duration {
-    Duration::from_millis(number.as_u64().unwrap_or_default())
+            // The former carrier may not know of the new attachment yet, and only the fence keeps
+            // that carrier from ending the session.
+            if matches!(observation.step, Step::Attached(200, _)) && rng.bool() {
+                self.probe.close_former_streams();
+            }
+        }
+    }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde_json::json;
 use switchboard::directory::{Handover, Per, Policy};
-use switchboard::net::Listener;
 
 use super::{Report, Server, Settings};
 
@@ -61,15 +60,11 @@ pub(crate) async fn run(arguments: Arguments) -> io::Error {
         lease,
         used_serials,
     } = arguments;
-    let listener = match Listener::bind(&listen).await {
-        Ok(listener) => listener,
-        Err(error) => return error,
-    };
     let seed = fastrand::u64(..);
     let name = format!("{name}-{seed:x}");
-    println!("{}", json!({ "name": name }));
     let settings = Settings {
-        name,
+        name: name.clone(),
+        listen,
         carriers,
         has_balancer,
         policy,
@@ -78,7 +73,18 @@ pub(crate) async fn run(arguments: Arguments) -> io::Error {
         seed,
         report: Box::new(log),
     };
-    match Server::new(settings, listener).1.await {}
+
+    // The registry logs its faults.
+    tracing_subscriber::fmt()
+        .with_writer(io::stderr)
+        .with_ansi(false)
+        .init();
+    let running = match Server::start(settings).await {
+        Ok((_, running)) => running,
+        Err(error) => return error,
+    };
+    println!("{}", json!({ "name": name }));
+    match running.await {}
 }
 
 fn log(report: Report) {

@@ -221,7 +221,7 @@ pub(super) struct Cluster {
     pub(super) shape: Shape,
     pub(super) nodes: Vec<SimulatedProcess<node::probe::Probe>>,
     pub(super) gateways: Vec<SimulatedProcess<gateway::probe::Probe>>,
-    pub(super) servers: Vec<SimulatedProcess<Server>>,
+    pub(super) servers: Vec<SimulatedProcess<Arc<Server>>>,
     pub(super) dead_servers: Vec<DeadServer>,
     pub(super) network: Network,
     pub(super) book: Trace,

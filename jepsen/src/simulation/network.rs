@@ -178,8 +178,11 @@ impl Network {
     }
 
     pub(super) fn bind(&self, host: Host, address: &str) -> io::Result<Acceptor> {
-        let address: SocketAddr = address.parse().map_err(io::Error::other)?;
+        let mut address: SocketAddr = address.parse().map_err(io::Error::other)?;
         let mut state = self.state();
+        if address.port() == 0 {
+            address.set_port(state.new_port());
+        }
         if state.machines[host].address.ip() != address.ip() {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
@@ -504,11 +507,15 @@ impl State {
         settled
     }
 
+    fn new_port(&mut self) -> u16 {
+        self.next_port = self.next_port.checked_add(1).unwrap_or(20_000);
+        self.next_port
+    }
+
     fn open(&mut self, from: Host, to: Host, address: SocketAddr) -> End {
         let id = self.next;
         self.next += 1;
-        self.next_port = self.next_port.checked_add(1).unwrap_or(20_000);
-        let peer = SocketAddr::new(self.machines[from].address.ip(), self.next_port);
+        let peer = SocketAddr::new(self.machines[from].address.ip(), self.new_port());
         let hosts = [(to, self.life(to)), (from, self.life(from))];
         self.connections.insert(
             id,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use switchboard::directory::{Epoch, Policy};
 use switchboard::gateway::probe::ServedConnection;
-use switchboard::net::Listener;
 
 use super::cluster::{CLIENTS, Cluster, LEASE, address};
 use crate::server::{Report, Server, Settings};
@@ -44,13 +43,8 @@ impl Cluster {
     /// Index of the gateway that carries the session of a server.
     pub(super) fn carrier_of(&self, at: usize) -> Option<usize> {
         let carrier = self.servers[at].probe()?.carrier()?;
-        self.carrier_addresses()
-            .iter()
-            .position(|address| *address == carrier)
-    }
-
-    fn carrier_addresses(&self) -> Vec<String> {
-        self.api_addresses().split_off(self.shape.nodes)
+        let mut names = self.gateways.iter().map(|seat| &seat.machine.name);
+        names.position(|name| name.trim_start_matches("gateway ") == carrier)
     }
 
     pub(super) fn start_server(&mut self, at: usize, now: Duration) {
@@ -63,7 +57,8 @@ impl Cluster {
         let (book, seed) = (self.book.clone(), self.rng.u64(..));
         let settings = Settings {
             name: format!("srv-{}-{:x}", at + 1, seed >> 32),
-            carriers: self.carrier_addresses(),
+            listen: address(host, CLIENTS).to_string(),
+            carriers: self.api_addresses().split_off(self.shape.nodes),
             has_balancer: has_balancer(at),
             policy: self.server_policy(at),
             lease: LEASE,
@@ -80,9 +75,8 @@ impl Cluster {
             }),
         };
         self.servers[at].start(now, move |slot, _| async move {
-            let listener = Listener::bind(&address(host, CLIENTS).to_string()).await;
-            let (server, running) =
-                Server::new(settings, listener.map_err(|error| error.to_string())?);
+            let started = Server::start(settings).await;
+            let (server, running) = started.map_err(|error| error.to_string())?;
             *slot.lock().expect("nothing panics while it holds a probe") = Some(server);
             match running.await {}
         });

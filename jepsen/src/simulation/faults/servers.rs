@@ -1,5 +1,6 @@
 //! Faults of servers and of their carriers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ALONE, CUT_MS, Faults, Undo};
@@ -123,7 +124,7 @@ fn reset_stream(cluster: &Cluster, checks: &mut Checks, at: usize, now: Duration
     checks.disturbed = now;
 
     let seat = &cluster.servers[at];
-    let restart = |server: Server| seat.machine.look(|| server.restart_balancer());
+    let restart = |server: Arc<Server>| seat.machine.look(|| server.restart_balancer());
     if seat.probe().and_then(restart) == Some(true) {
         return;
     }
