@@ -74,6 +74,7 @@ mod resume;
 mod retention;
 mod rooms;
 mod sdk;
+mod sdk_names;
 mod security;
 mod serve;
 mod service_libraries;
