@@ -6,8 +6,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
+use serde_json::{Value, json};
 use switchboard_test_kit::{installed_as, poll};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::crowd::PATIENCE;
 use super::floors::{Program, connect};
@@ -16,6 +17,9 @@ use super::push::post;
 
 /// Most operations of a transaction that etcd takes by default.
 pub(crate) const TRANSACTION_MAX: usize = 128;
+
+/// Interval of the lookups that wait for the end of a lease.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// etcd cluster of this benchmark. Killed when dropped.
 pub(crate) struct Etcd {
@@ -75,6 +79,32 @@ impl Etcd {
 
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.members.iter().map(Program::pid).collect()
+    }
+
+    /// Measures the time until the key of a server is gone, in ms. The server has renewed its lease
+    /// for the last time `since_renewal` before its end, whether it was killed or has frozen.
+    pub(crate) async fn ms_until_expired(&self, lease: Duration, since_renewal: Duration) -> f64 {
+        let mut stream = connect(&self.leader).await;
+        let mut ask = async |path: &str, body: Value| -> Value {
+            let answer = post(&mut stream, &self.leader, path, &body.to_string()).await;
+            let (_, body) = answer.split_once("\r\n\r\n").expect("an answer has a head");
+            serde_json::from_str(body).expect("etcd answers JSON")
+        };
+
+        let key = STANDARD.encode(format!("user:{:016x}", fastrand::u64(..)));
+        let granted = ask("/v3/lease/grant", json!({ "TTL": lease.as_secs() })).await;
+        ask("/v3/kv/put", json!({ "key": key, "lease": granted["ID"] })).await;
+        sleep(since_renewal).await;
+
+        let ended = Instant::now();
+        let mut is_online =
+            async || ask("/v3/kv/range", json!({ "key": key })).await["count"] == "1";
+        assert!(is_online().await, "etcd has the key");
+        while is_online().await {
+            assert!(ended.elapsed() < lease + PATIENCE, "the lease ends");
+            sleep(LOOK_EVERY).await;
+        }
+        ended.elapsed().as_secs_f64() * 1e3
     }
 
     /// Measures puts of new keys per second, with up to `batch` of them in a transaction.

@@ -21,6 +21,7 @@ use super::callers::Callers;
 use super::commands::Load;
 use super::fleet::Fleet;
 use super::{Contender, Plan, fixed_cost, has_flag, in_turns, servers};
+use crate::etcd::Etcd;
 use crate::processes::Cluster;
 use crate::push::RATE;
 use crate::table::{Table, Target, median};
@@ -36,6 +37,9 @@ const SOME: usize = 5;
 /// Servers that are killed, at even distances within a period of the renewals in Redis. As many
 /// others are frozen.
 const VICTIMS: u32 = 3;
+
+/// Lease of a server in etcd: the default of our registries.
+const LEASE: Duration = Duration::from_secs(10);
 
 /// Pushes of each server before the first measured one. Until then Node's compiler takes a large
 /// part of the CPU time.
@@ -145,6 +149,7 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
     if count == MANY {
         lost_servers(&fleets, Signal::KILL, ttl, table).await;
         lost_servers(&fleets, Signal::STOP, ttl, table).await;
+        lost_servers_in_etcd(&cluster, table).await;
     }
 }
 
@@ -270,4 +275,20 @@ async fn lost_servers(fleets: &[Fleet], signal: Signal, ttl: Duration, table: &m
 
     let what = format!("server {fate}, until its users are offline");
     table.line(&what, "ms", target, medians[0].1, medians.get(1).copied());
+}
+
+/// Measures the same with a lease for each server in etcd, whose clients renew three times in it.
+async fn lost_servers_in_etcd(beside: &Cluster, table: &mut Table) {
+    let Some(etcd) = Etcd::start(beside).await else {
+        return;
+    };
+
+    // Each server ends in the middle of its part of the period.
+    let since_renewal = |victim: u32| LEASE / 3 * (2 * victim + 1) / (2 * VICTIMS);
+    let lose = |victim| etcd.ms_until_expired(LEASE, since_renewal(victim));
+    let times = join_all((0..VICTIMS).map(lose)).await;
+    println!("  servers lost, etcd: users offline after {times:.0?} ms");
+
+    let what = "server killed or frozen, until its users are offline, etcd";
+    table.line(what, "ms", Target::None, median(&times).0, None);
 }
