@@ -1,4 +1,8 @@
 //! Watch: a stream of all changes of the directory, in order, from one node.
+//!
+//! A link can fail in one direction, so that frames still arrive and no stamp returns. A watcher
+//! therefore asks another node after 2 s of silence, and also when TCP has not acknowledged its own
+//! bytes for 2 s. A missing echo alone proves nothing: the node may be waiting for an election.
 
 use std::io;
 use std::time::Duration;

@@ -6,6 +6,10 @@
 //! (`engine`): `raft_log_engine` uses the `raft-log` crate, after `recovery` has decided what a
 //! torn write is, and `sled_engine` uses the `sled` crate. A third engine, `memory`, serves
 //! simulations.
+//!
+//! The *commit mark* tells a restart which entries it can apply without a leader, and nothing waits
+//! for it. After changes of connections and topics it is written with the next entry or after 100
+//! ms, and after all other changes at once.
 
 mod end_mark;
 mod engine;

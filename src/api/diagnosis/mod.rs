@@ -9,6 +9,10 @@
 //! - No read needs a majority.
 //! - A fact that can't be read is a finding, unless the key or the release withholds it.
 //! - One fault has one finding, and a fleet gets no more findings than a few processes.
+//!
+//! The facts are read with the key of the caller. So a diagnosis shows nothing that the caller
+//! could not read, and the command line can run the same code against a process of an earlier
+//! release.
 
 mod clients;
 mod facts;

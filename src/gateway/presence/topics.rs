@@ -6,6 +6,10 @@
 //! clients. So changes within a short time become one frame, and the frames are in order. If a
 //! gateway does not respond, its last known subscribers stay until its session ends. Between
 //! changes the task has nothing to do.
+//!
+//! The viewer's gateway does this work, because only it hears both the old and the new gateway of a
+//! subscriber that resumes. Its queries stay open for up to 30 minutes, so they use the links of
+//! calls, which carry no pushes and allow cancellation.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};

@@ -3,6 +3,10 @@
 //! A user who leaves a topic on purpose is gone, even if an earlier socket still waits for its
 //! resume, here or at another gateway. Such a client keeps its subscriptions and its messages, and
 //! joins again if it resumes.
+//!
+//! The directory can't tell a detached client from a connected one. So an explicit end travels to
+//! the gateway as a query, and needs no entry in the log. A report can wait behind others, so it
+//! has the age of each end, and spares the clients that have connected since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

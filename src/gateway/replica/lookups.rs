@@ -1,5 +1,8 @@
 //! Lookups of users and topics that a replica does not hold. The node answers them along the watch,
 //! so that an answer shows exactly what a full replica would.
+//!
+//! A miss never means offline. A confirmation looks its new topics up, too, which keeps I13 for a
+//! topic that its gateway has never held.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

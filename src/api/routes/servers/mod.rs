@@ -5,6 +5,9 @@
 //! - `findings` and `lockouts` judge a group, with the help of `phrases`
 //!
 //! Only `facts` has I/O.
+//!
+//! The directory knows only the session and the carrier of a server. Carriers and nodes keep all
+//! other details in memory. A restart forgets these details, but no stored format depends on them.
 
 mod facts;
 mod findings;
