@@ -192,7 +192,7 @@ class Site:
         self.start_bridge()
 
     def upgrade(self, await_moves: Callable[[], None]) -> None:
-        """Follows "Beside 0.5.0" of upgrades.md: the leader is the last node, and gateways are empty."""
+        """Follows "Upgrade" of upgrades.md: the leader is the last node, and gateways are empty."""
         status = json.loads(run("switchboard", "status", "-o", "json"))
         leader = next(member["peer"] for member in status["members"] if member["id"] == status["leader"])
         for name in sorted(NODES, key=lambda node: f"{NODES[node]}:7200" == leader):

@@ -30,10 +30,10 @@ class Machine:
         self.at_gateway = ["env", "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE=data/token.secret", "switchboard"]
         os.environ |= {"SWITCHBOARD_API": self.api, "SWITCHBOARD_KEY_FILE": "data/first.key"}
 
-    def start(self, program: str | Path = "switchboard") -> None:
+    def start(self, program: str | Path = "switchboard", role: str = "standalone") -> None:
         addresses = ["--listen-clients", "127.0.0.1:8000", "--listen-api", "127.0.0.1:8100"]
         with Path("logs/standalone").open("ab") as log:
-            command = [program, "standalone", "--data-dir", "data", *addresses]
+            command = [program, role, "--data-dir", "data", *addresses]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         run("switchboard", "status", "--wait=clients")
 
@@ -53,6 +53,13 @@ class Machine:
         self.start()
 
     def upgrade_from_release(self, data: Data) -> None:
+        """Upgrades and goes back as in upgrades.md, with the command of each package's unit."""
+        for program, role in (("switchboard", "serve"), (sequence.released(sequence.RELEASE), "standalone")):
+            self.stop()
+            self.start(program, role)
+            data.load.reach_everybody()
+            data.check()
+
         self.restart(data)
 
     def crash(self, _: Data) -> None:

@@ -107,6 +107,9 @@ def run_inside(test: Callable[[Path], None], program: Path) -> int:
         for log in sorted(Path("logs").iterdir(), key=os.path.getmtime)[-6:]:
             print(f"\n== {log.name}", *log.read_text(errors="replace").splitlines()[-8:], sep="\n")
         print(f"\nFAILED: {failure}")
+        # A command also fails if its stand-in does, which has the reason.
+        if faults and faults[0] != str(failure):
+            print(f"In the background: {faults[0]}")
         return 1
     return 0
 

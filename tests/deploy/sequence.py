@@ -81,11 +81,18 @@ def order(fixed: str, names: list[str], rounds: int) -> list[str]:
     return first + [name for _ in range(rounds) for name in chance.sample(others, len(others))]
 
 
+def released(commit: str) -> Path:
+    """Program of a release."""
+    folder = os.environ.get("SWITCHBOARD_TEST_RELEASED", "")
+    expect(folder, "SWITCHBOARD_TEST_RELEASED should name the folder that .ci/released prints")
+    return Path(folder, commit, "switchboard")
+
+
 def first_program(names: list[str], program: Path) -> Path:
     """Program with which the cluster of this order begins."""
     if names[0] != FROM_RELEASE:
         return program
-    return Path(os.environ["SWITCHBOARD_TEST_RELEASED"], RELEASE, "switchboard")
+    return released(RELEASE)
 
 
 def perform(names: list[str], planned: Procedures, outages: Procedures, data: Data) -> None:

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_test_kit::{installed, skip, skip_unsupported};
+use switchboard_test_kit::{RELEASES, installed, released_program, skip, skip_unsupported};
 use tokio::process::Command;
 
 use crate::harness::packages::{NODE_MODULES, project_file};
@@ -37,6 +37,32 @@ async fn run_script(name: &str, arguments: &[&str], leave_out: fn(&str)) {
     }
 }
 
+/// Runs a script of `tests/deploy`, whose hosts are processes in namespaces of its own.
+async fn run_on_hosts(name: &str) {
+    if ["unshare", "bash", "ip", "node"]
+        .into_iter()
+        .any(|program| installed(program).is_none())
+    {
+        return;
+    }
+    if !Command::new("unshare")
+        .args(["--net", "--mount", "true"])
+        .output()
+        .await
+        .unwrap()
+        .status
+        .success()
+    {
+        return skip_unsupported("no network and mount namespaces");
+    }
+    run_script(
+        name,
+        &[Cluster::found(0).program.to_str().unwrap()],
+        skip_unsupported,
+    )
+    .await;
+}
+
 #[tokio::test]
 async fn links_and_anchors_exist_and_the_index_lists_every_page() {
     run_script("cluster/manual/links.py", &[], skip).await;
@@ -63,26 +89,16 @@ async fn the_readme_getting_started_and_the_tutorial_work_as_printed() {
 
 #[tokio::test]
 async fn procedures_in_sequence_keep_the_data_and_the_stored_messages() {
-    if ["unshare", "bash", "ip", "node"]
+    run_on_hosts("deploy/on_hosts.py").await;
+}
+
+#[tokio::test]
+async fn the_upgrade_and_the_way_back_work_as_printed_and_lose_nothing() {
+    if RELEASES
         .into_iter()
-        .any(|program| installed(program).is_none())
+        .any(|commit| released_program(commit).is_none())
     {
         return;
     }
-    if !Command::new("unshare")
-        .args(["--net", "--mount", "true"])
-        .output()
-        .await
-        .unwrap()
-        .status
-        .success()
-    {
-        return skip_unsupported("no network and mount namespaces");
-    }
-    run_script(
-        "deploy/on_hosts.py",
-        &[Cluster::found(0).program.to_str().unwrap()],
-        skip_unsupported,
-    )
-    .await;
+    run_on_hosts("deploy/upgrade.py").await;
 }
