@@ -240,6 +240,11 @@ async fn a_removed_member_is_told_disturbs_nobody_and_does_not_start_again() {
     let leader = cluster.leader().await;
     let away = 1 + leader % 4;
     let here = 1 + away % 4;
+
+    // A founder that has only voted knows nobody whom it could ask after its restart.
+    let written = cluster.set("x", "0").await;
+    cluster.reaches(away, written.index).await;
+
     // One of the removed members is running, the other is stopped when it is removed.
     cluster.stop(away).await;
     for id in [away, here].into_iter().filter(|id| *id != leader) {
