@@ -99,7 +99,8 @@ fn add_audience<'a>(body: &mut Body<'a>, message: &'a Message, filter: &'a Broad
 
 /// Fields that pushes and calls have.
 fn content(message: &Message) -> Body<'_> {
-    // The data was read from JSON, so this can't fail. If it did, no data is better than wrong data.
+    // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
+    // data.
     let data: Option<&RawValue> = match &message.data {
         Payload::Json(json) => serde_json::from_slice(json).ok(),
         Payload::Base64(_) | Payload::Binary(_) => None,

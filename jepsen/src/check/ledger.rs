@@ -4,7 +4,7 @@
 //! | event | key | value |
 //! |---|---|---|
 //! | [`SENDING`] | sender | `n`, which counts from 1, and the receivers in `to` |
-//! | [`ANSWER`] | sender | `n`, whether the answer is `settled`, and whether the push was `sent_once` |
+//! | [`ANSWER`] | sender | `n`, and whether the push is `settled` and was `sent_once` |
 //! | [`ARRIVAL`] | receiver | `from`, `n`, and whether the receiver is `at_server` |
 //! | [`NOTICE`] | receiver | `welcome`, `rebound` or `missed` |
 //!

@@ -314,7 +314,8 @@ async fn the_checked_result_of_a_push_says_that_it_is_stale_and_which_replies_la
 
     let request = stage.carrier.next("push").await;
     let result = json!({
-        "connection": "c-2-1", "gateway": "gw-2", "status": "acked", "reply_error": "too_large",
+        "connection": "c-2-1", "gateway": "gw-2", "epoch": 2, "status": "acked",
+        "reply_error": "too_large",
     });
     let answer = json!({
         "id": "m-1", "outcome": "delivered", "delivered": 1, "failed": 0, "queued": 0,
