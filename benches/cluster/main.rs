@@ -15,6 +15,7 @@ mod bare_log;
 mod comeback;
 mod crowd;
 mod death;
+mod disk;
 mod distant;
 mod etcd;
 mod failover;
@@ -63,9 +64,10 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 38] = [
+const PARTS: [(&str, Part); 39] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
+    ("disk", |table| Box::pin(disk::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
     ("topics", |table| Box::pin(topics::run(table))),
     ("presence", |table| Box::pin(presence::run(table))),

@@ -98,7 +98,7 @@ impl Rooms {
             .collect()
     }
 
-    fn departures(self, session: usize, serials: Range<u64>) -> Vec<Op> {
+    pub(crate) fn departures(self, session: usize, serials: Range<u64>) -> Vec<Op> {
         let topics = self.of_connections(session, serials.clone());
         let leaves = in_operations(&topics, |topics| Op::Leave { topics });
         serials
