@@ -90,6 +90,7 @@ jobs:
           - interfaces
           - faults
           - diagnosis
+          - serve
           - lifetime
           - mutants
           - brokers
