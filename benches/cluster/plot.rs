@@ -8,7 +8,8 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 /// Variable with the folder for the charts. Without it, none are drawn.
 const FOLDER_VARIABLE: &str = "SWITCHBOARD_PLOTS";
 
-const WIDTH: u32 = 760;
+/// Almost half of it is for the labels, which must fit in a wide font, too.
+const WIDTH: u32 = 920;
 const BAR_HEIGHT: u32 = 26;
 const OWN: RGBColor = RGBColor(37, 99, 235);
 const OTHER: RGBColor = RGBColor(148, 163, 184);
