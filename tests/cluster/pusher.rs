@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
@@ -146,11 +147,7 @@ async fn pysher_returns_after_a_restart() {
     python
         .arg(project_file("tests/cluster/pusher/listener.py"))
         .args([cluster.gateway("gw-1").address("clients"), "k"]);
-    let mut client = python
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
+    let mut client = OwnedChild::spawn(python.stdout(Stdio::piped())).unwrap();
     let mut lines = BufReader::new(client.stdout.take().unwrap()).lines();
     assert_eq!(
         in_time("a connection", lines.next_line())

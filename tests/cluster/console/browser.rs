@@ -3,8 +3,9 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{ChildStdin, ChildStdout, Command};
 
 use crate::harness::packages::{Packages, chromium};
 use crate::harness::{eventually, in_time, patience};
@@ -14,7 +15,7 @@ static CONSOLE: Packages = Packages::of("src/web/console");
 
 /// Browser with one open page.
 pub struct Browser {
-    _child: Child,
+    _child: OwnedChild,
     commands: ChildStdin,
     answers: Lines<BufReader<ChildStdout>>,
 }
@@ -31,11 +32,8 @@ impl Browser {
             .arg(path)
             .arg(limit)
             .current_dir(folder);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true);
-        let mut child = command.spawn().unwrap();
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = OwnedChild::spawn(&mut command).unwrap();
         let (commands, answers) = (
             child.stdin.take().unwrap(),
             BufReader::new(child.stdout.take().unwrap()).lines(),

@@ -9,8 +9,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use rustix::process::{Pid, Signal, kill_process};
 use switchboard_client::{ChangeKind, Client, Loss, Push, To, WatchItem};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::process::{ChildStdout, Command};
 
 use super::serve;
 use crate::harness::{
@@ -19,7 +20,7 @@ use crate::harness::{
 
 /// Worker in a process of its own, which is killed when this value is dropped.
 struct WorkerProcess {
-    child: Child,
+    child: OwnedChild,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
@@ -38,12 +39,8 @@ impl WorkerProcess {
             .env("WORKER_API", cluster.apis().join(","))
             .env("WORKER_NAME", worker)
             .env("OWNED_NAME", name);
-        let mut child = program
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
+        program.stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child = OwnedChild::spawn(&mut program).unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut process = Self { child, lines };
         process.says("owns").await;

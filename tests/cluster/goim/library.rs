@@ -4,8 +4,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::process::{ChildStdout, Command};
 
 use super::message;
 use crate::harness::packages::NODE_LIBRARIES;
@@ -30,7 +31,7 @@ client.on('close', () => tell({ closed: true }));
 
 /// Running program, and what it tells.
 struct Library {
-    _child: Child,
+    _child: OwnedChild,
     events: Lines<BufReader<ChildStdout>>,
 }
 
@@ -41,9 +42,8 @@ impl Library {
         command
             .args(["--eval", PROGRAM, kind, host, port])
             .current_dir(folder)
-            .stdout(Stdio::piped())
-            .kill_on_drop(true);
-        let mut child = command.spawn().unwrap();
+            .stdout(Stdio::piped());
+        let mut child = OwnedChild::spawn(&mut command).unwrap();
         let events = BufReader::new(child.stdout.take().unwrap()).lines();
         Self {
             _child: child,

@@ -3,9 +3,10 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use super::{Answer, Http, Process, in_time};
 
@@ -23,7 +24,7 @@ pub struct Events {
     /// Data and id of an event that is not complete.
     incomplete: (Vec<String>, Option<String>),
     clients: String,
-    _curl: Option<Child>,
+    _curl: Option<OwnedChild>,
 }
 
 impl Events {
@@ -59,19 +60,15 @@ impl Events {
                 "--include",
             ])
             .args(arguments);
-        let mut curl = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut curl = OwnedChild::spawn(&mut command).unwrap();
         Some(Self::read_head(Box::new(curl.stdout.take().unwrap()), "", Some(curl)).await)
     }
 
     async fn read_head(
         stream: Box<dyn AsyncRead + Send + Sync + Unpin>,
         clients: &str,
-        curl: Option<Child>,
+        curl: Option<OwnedChild>,
     ) -> Self {
         let (mut lines, mut head) = (BufReader::new(stream).lines(), String::new());
         while let Some(line) = in_time("a header", lines.next_line())

@@ -5,8 +5,9 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::task::JoinSet;
 
 use crate::harness::eventually;
@@ -22,7 +23,7 @@ pub struct Client {
     events: Arc<Mutex<Vec<Value>>>,
     commands: ChildStdin,
     _reader: JoinSet<()>,
-    process: Child,
+    process: OwnedChild,
 }
 
 impl Client {
@@ -38,12 +39,8 @@ impl Client {
     pub fn run(folder: &Path, arguments: &[&str]) -> Self {
         let mut command = Command::new("node");
         command.args(arguments).current_dir(folder);
-        let mut process = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = OwnedChild::spawn(&mut command).unwrap();
         let events = Arc::<Mutex<Vec<Value>>>::default();
         let mut reader = JoinSet::new();
         reader.spawn(read(process.stdout.take().unwrap(), Arc::clone(&events)));

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use switchboard_test_kit::skip_unsupported;
+use switchboard_test_kit::{OwnedChild, skip_unsupported};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{ChildStdin, ChildStdout, Command};
 
 use crate::harness::packages::{Packages, project_file, run};
 use crate::harness::{in_time, patience};
@@ -40,7 +40,7 @@ pub struct Driver {
     pub name: &'static str,
     calls: ChildStdin,
     answers: Lines<BufReader<ChildStdout>>,
-    _process: Child,
+    _process: OwnedChild,
 }
 
 impl Driver {
@@ -92,9 +92,8 @@ impl Driver {
         command
             .arg(name)
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true);
-        let mut process = command.spawn().unwrap();
+            .stdout(Stdio::piped());
+        let mut process = OwnedChild::spawn(command).unwrap();
         let answers = BufReader::new(process.stdout.take().unwrap()).lines();
         Self {
             name,

@@ -3,8 +3,9 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout};
+use tokio::process::ChildStdout;
 
 use super::{push, start};
 use crate::harness::packages::{project_file, python};
@@ -26,7 +27,7 @@ const TEXT: &str = "Grüße \n \r \r\n \u{b} \u{c} \u{1c} \u{1d} \u{1e} \u{85} \
 struct Reader {
     name: &'static str,
     lines: Lines<BufReader<ChildStdout>>,
-    process: Child,
+    process: OwnedChild,
 }
 
 impl Reader {
@@ -37,11 +38,7 @@ impl Reader {
             command
                 .arg(project_file("tests/cluster/sse/reader.py"))
                 .args([name, url]);
-            let mut process = command
-                .stdout(Stdio::piped())
-                .kill_on_drop(true)
-                .spawn()
-                .unwrap();
+            let mut process = OwnedChild::spawn(command.stdout(Stdio::piped())).unwrap();
             readers.push(Self {
                 name,
                 lines: BufReader::new(process.stdout.take().unwrap()).lines(),

@@ -7,6 +7,7 @@
 
 pub mod arguments;
 mod authority;
+mod child;
 mod cluster;
 mod cluster_api;
 mod command;
@@ -26,6 +27,7 @@ mod tls;
 mod usage;
 
 pub use authority::{Authority, Certificate};
+pub use child::OwnedChild;
 pub use cluster::{Cluster, Host};
 pub use cluster_api::{ClusterApi, GroupChange};
 pub use command::{CommandOutput, run_command};

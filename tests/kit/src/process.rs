@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::child::{pid_of, wait_blocking};
 use crate::usage;
 
 pub use rustix::process::Signal;
@@ -247,18 +248,7 @@ impl Process {
         let Some(mut child) = self.send_kill()? else {
             return Ok(());
         };
-        while child.try_wait()?.is_none() {
-            let pid = child
-                .id()
-                .and_then(pid_of)
-                .expect("it has no exit status yet");
-            // Leaves the exit status to `try_wait`. The loop repeats an interrupted wait.
-            let _ = waitid(
-                WaitId::Pid(pid),
-                WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
-            );
-        }
-        Ok(())
+        wait_blocking(&mut child)
     }
 
     /// Sends SIGKILL, and returns the process if it still ran.
@@ -413,10 +403,6 @@ fn let_children_hear_hangups() {
 fn has_stopped(id: u32) -> bool {
     let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     pid_of(id).is_some_and(|pid| matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_))))
-}
-
-fn pid_of(id: u32) -> Option<Pid> {
-    Pid::from_raw(i32::try_from(id).ok()?)
 }
 
 /// Last line that starts with the program's name, or else the last line. Other threads may log
