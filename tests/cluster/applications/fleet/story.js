@@ -223,7 +223,8 @@ async function drainAllCarriers() {
   witnesses.ends.cut_off += 4;
   const possibleAlerts = ['PushesFailing', 'ServersCutOff'];
   const findings = ['bad cut_off', 'bad refused'];
-  await witnesses.agree('no carrier', { ...LOCKED_OUT, ...drained, findings, possibleAlerts });
+  const otherTitles = ['All gateways are draining'];
+  await witnesses.agree('no carrier', { ...LOCKED_OUT, ...drained, findings, otherTitles, possibleAlerts });
   await explainAlice('offline', /switchboard gateways undrain/);
 
   await run('switchboard gateways undrain gw-1; switchboard gateways undrain gw-2');
@@ -263,7 +264,8 @@ async function crashInALoop() {
     headline: WITH_WARNING,
     findings: ['warn crashes'],
     alerts: ['ServersCrashing'],
-    possibleAlerts: ['ServersCutOff'],
+    // Pushes have failed since the crash behind the balancer, for about as long as the alert waits.
+    possibleAlerts: ['PushesFailing', 'ServersCutOff'],
   });
   await webConsole.shows('servers', RegExp(`${witnesses.ends.crashed} servers of chat crashed`));
   await run(manual.lookAround);

@@ -21,6 +21,8 @@ const HEALTHY = {
   headline: /^Everybody can be reached$/,
   /** Levels and kinds. A restarted carrier forgets applications, so a kind can occur twice. */
   findings: /** @type {string[]} */ ([]),
+  /** Titles of the console's findings that are not about servers. */
+  otherTitles: /** @type {string[]} */ ([]),
   /** Alerts that must fire. */
   alerts: /** @type {string[]} */ ([]),
   /** Alerts that fire if the situation lasts, or that an earlier one has left. */
@@ -92,7 +94,7 @@ export class Witnesses {
   }
 
   /** @param {Truth} truth */
-  async #askConsoleAndStatus({ online, servers, headline, findings }) {
+  async #askConsoleAndStatus({ online, servers, headline, findings, otherTitles }) {
     const verdict = await this.#console.verdict();
     assert.match(verdict.headline, headline);
     assertHas(await this.#console.totals(), { online, servers, gateways: 2, gatewayRows: 2, chatRows: 1 });
@@ -101,7 +103,7 @@ export class Witnesses {
     const status = (await json('status')).servers;
     assertHas(status, { count: servers, connections: online, unknown: [] });
     assert.deepEqual(status.findings.map(({ level, kind }) => `${level} ${kind}`).sort(), findings);
-    assert.deepEqual(status.findings.map(({ title }) => title), verdict.titles);
+    assert.deepEqual(verdict.titles, [...status.findings.map(({ title }) => title), ...otherTitles]);
   }
 
   /** Covers the whole time since the previous situation. @param {Truth} truth */
