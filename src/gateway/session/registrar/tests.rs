@@ -111,12 +111,17 @@ impl Bench {
     /// Subscribes a client as a service would. The returned receiver resolves when the directory
     /// has confirmed the subscription, or never will.
     async fn subscribe(&self, handle: &Arc<Handle>, topic: &str) -> Option<SubscribeOutcome> {
+        // No service can name a client before the registrar has given it a serial.
+        if handle.serial() == 0 {
+            return None;
+        }
+
         let entered = UnconfirmedSubscription::with_receiver(
             &self.table,
             Arc::clone(handle),
             vec![topic.into()],
         );
-        let (subscribe, told) = entered.ok().filter(|_| handle.serial() > 0)?;
+        let (subscribe, told) = entered.ok()?;
         self.commands
             .send(RegistrarCommand::Subscribe(Box::new(subscribe)))
             .await
