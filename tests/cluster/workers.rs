@@ -1,12 +1,12 @@
 //! Answers to pushes, from clients and from the worker in `docs/guides/workers.md`.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
+use switchboard_runtime::platform::PortReservation;
 
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, Socket, eventually, reserve_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_answers_a_push_and_the_service_gets_it_from_any_process() {
@@ -58,15 +58,13 @@ async fn a_client_answers_a_push_and_the_service_gets_it_from_any_process() {
 struct Worker {
     child: Child,
     name: String,
+    _reservation: PortReservation,
 }
 
 impl Worker {
     fn start(file: &Path, api: &str) -> Self {
-        let port = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
+        let reservation = reserve_port();
+        let port = reservation.address().port();
         let mut python = Command::new("python3");
         python
             .arg(file)
@@ -81,6 +79,7 @@ impl Worker {
         Self {
             child,
             name: format!("worker-{port}"),
+            _reservation: reservation,
         }
     }
 }

@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
+use switchboard_runtime::platform::{self, PortReservation};
 use switchboard_test_kit::{self as kit, GroupChange, Launch, arguments};
 use tokio::time::Instant;
 
@@ -454,6 +455,12 @@ impl Cluster {
         assert_eq!(answer.status, 200, "{}", answer.body);
         answer.body
     }
+}
+
+/// Port of 127.0.0.1 for a program that can't choose its own. Keep it as long as the program: the
+/// system would give a port that is merely free to the next one who asks.
+pub fn reserve_port() -> PortReservation {
+    platform::reserve_port(([127, 0, 0, 1], 0).into()).unwrap()
 }
 
 /// Polls `look` until it returns a value, with the usual time limit.

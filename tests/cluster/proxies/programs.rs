@@ -1,15 +1,15 @@
 //! Proxy configurations that ship, and the programs that run them.
 
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use switchboard_runtime::platform::PortReservation;
 use tokio::net::TcpStream;
 
 use crate::harness::packages::project_file;
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, eventually, reserve_port};
 
 /// Configuration of a proxy for two gateways.
 pub struct Configuration {
@@ -98,6 +98,7 @@ pub struct Proxy {
     child: Child,
     pub clients: String,
     pub api: String,
+    _reservations: [PortReservation; 2],
 }
 
 impl Drop for Proxy {
@@ -177,8 +178,8 @@ impl Configuration {
     }
 
     fn launch(&self, text: &str, cluster: &Cluster, folder: &Path) -> Proxy {
-        let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [clients, api] = free.map(|listener| listener.local_addr().unwrap().port());
+        let reservations = [reserve_port(), reserve_port()];
+        let [clients, api] = reservations.each_ref().map(|one| one.address().port());
         fs::write(
             folder.join("conf"),
             with_addresses(text, cluster, (clients, api)),
@@ -197,6 +198,7 @@ impl Configuration {
             child,
             clients: format!("127.0.0.1:{clients}"),
             api: format!("http://127.0.0.1:{api}"),
+            _reservations: reservations,
         }
     }
 }
