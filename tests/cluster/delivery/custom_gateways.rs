@@ -146,12 +146,13 @@ async fn a_stalled_gateway_is_waited_for_once_and_learns_what_it_missed() {
             && gateway.missed("connections").contains(&gateway.connection)
     };
     eventually("the gateway is told", async || is_told().then_some(())).await;
-    assert_eq!(
-        post(&cluster, "/v1/users/carl/push", json!({ "data": 2 }))
-            .await
-            .1["outcome"],
-        "delivered"
-    );
+    // The stall lasts until the answer to that notice has arrived.
+    let answer = eventually("the stall is over", async || {
+        let (_, answer) = post(&cluster, "/v1/users/carl/push", json!({ "data": 2 })).await;
+        (answer["results"][0]["status"] != "unreachable").then_some(answer)
+    })
+    .await;
+    assert_eq!(answer["outcome"], "delivered", "{answer}");
     assert!(
         cluster
             .metric(

@@ -53,6 +53,15 @@ async fn pushes_to_a_faulty_custom_gateway_cost_little() {
 
         let written = json!({ "results": [{ "connection": connection, "status": "written" }] });
         gateway.answer(200, &written.to_string()).await;
+        if fault == Fault::Frozen {
+            // Pushes are refused until the node has seen the end of its probe. Only they show that.
+            eventually("the stall is over", async || {
+                let answer = push(json!({ "data": 0 })).await;
+                (answer["results"][0]["status"] != "unreachable").then_some(())
+            })
+            .await;
+        }
+
         let answer = push(json!({ "data": 0 })).await;
         assert_eq!(
             answer["outcome"], "delivered",
