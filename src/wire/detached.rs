@@ -61,28 +61,21 @@ pub struct ExplicitEnd {
     pub except: Vec<ConnectionId>,
     /// Stored names of the topics that were left; empty: all.
     pub topics: Vec<Arc<str>>,
-    /// Time from the end in each of these topics to this report, in ms; empty: none.
-    pub ages_ms: Vec<u64>,
+    /// Revision that the directory had reached at the end. Clients with a later grant stay members,
+    /// however late the report arrives.
+    pub revision: Revision,
 }
 
 impl ExplicitEnd {
     /// End of all devices in all topics.
-    pub fn of(who: Who) -> Self {
+    pub fn of(who: Who, revision: Revision) -> Self {
         Self {
             who,
             devices: Vec::new(),
             except: Vec::new(),
             topics: Vec::new(),
-            ages_ms: Vec::new(),
+            revision,
         }
-    }
-
-    /// Topics that were left since a client connected, this time ago. An earlier end does not
-    /// concern the client, however late it is reported.
-    pub fn topics_within(&self, connected_ms: u64) -> impl Iterator<Item = &Arc<str>> {
-        let ages = self.ages_ms.iter().copied().chain(std::iter::repeat(0));
-        let topics = self.topics.iter().zip(ages);
-        topics.filter_map(move |(topic, age_ms)| (age_ms <= connected_ms).then_some(topic))
     }
 }
 

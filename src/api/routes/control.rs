@@ -187,8 +187,7 @@ pub(crate) async fn ask(
     api: &Api,
     request: DirectoryRequest,
 ) -> Result<(Vec<ConnectionId>, Revision), Error> {
-    let end = explicit_end(&request);
-    let (connections, revision) = match api.ask(request).await? {
+    let (connections, revision) = match api.ask(request.clone()).await? {
         Answer::Asked {
             connections,
             revision,
@@ -200,17 +199,18 @@ pub(crate) async fn ask(
     if api.backend.member_rules().version() > 0 {
         // A view that lags finds fewer of them, and the rest stay members for their resume window.
         let _ = api.backend.view().reach(revision, LINEARIZE_MAX).await;
+        let end = explicit_end(&request, revision);
         api.backend.report_explicit_ends(end.as_slice()).await;
     }
     Ok((connections, revision))
 }
 
-fn explicit_end(request: &DirectoryRequest) -> Option<ExplicitEnd> {
-    let of_user = |user| ExplicitEnd::of(Who::User(Arc::clone(user)));
+fn explicit_end(request: &DirectoryRequest, revision: Revision) -> Option<ExplicitEnd> {
+    let of_user = |user| ExplicitEnd::of(Who::User(Arc::clone(user)), revision);
     match request {
         DirectoryRequest::Ban { user, .. } => Some(of_user(user)),
         DirectoryRequest::Disconnect(Disconnect { whom, .. }) => Some(match whom {
-            Whom::Connection(id) => ExplicitEnd::of(Who::Holder(*id)),
+            Whom::Connection(id) => ExplicitEnd::of(Who::Holder(*id), revision),
             Whom::User {
                 user,
                 devices,

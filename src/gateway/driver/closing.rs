@@ -105,7 +105,7 @@ impl<T: Transport> Connection<'_, T> {
             self.handle.set_present(false);
         }
         if self.is_announced && members::is_explicit(&self.handle, &end) {
-            driver.note_explicit_end(&self.handle);
+            driver.note_explicit_close(&self.handle);
         }
 
         // All registrations stop first, because an unregistration may wait for the registrar.

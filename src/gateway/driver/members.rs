@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use switchboard_directory::Reason;
+use switchboard_push::view::View;
 use switchboard_wire::close::CloseCode;
 
 use super::closing::{self, ResumePolicy};
@@ -53,13 +54,29 @@ impl Driver {
         }
     }
 
+    /// Ends subscriptions at the request of their client.
+    pub(crate) fn unsubscribe_explicitly(&self, handle: &Handle, topics: &[Arc<str>]) {
+        self.note_explicit_end(handle, topics);
+
+        let subscriptions = self.table().subscriptions();
+        subscriptions.unsubscribe(handle.serial(), topics);
+    }
+
     /// Records that a client leaves all its topics on purpose.
-    pub(super) fn note_explicit_end(&self, handle: &Handle) {
+    pub(super) fn note_explicit_close(&self, handle: &Handle) {
         let topics = self.covered_topics(handle);
         if !topics.is_empty() {
-            let subscriptions = self.table().subscriptions();
-            subscriptions.note_explicit_end(handle.serial(), &topics);
+            self.note_explicit_end(handle, &topics);
         }
+    }
+
+    fn note_explicit_end(&self, handle: &Handle, topics: &[Arc<str>]) {
+        // The end concerns all earlier clients, also if the replica does not show their grants yet.
+        let granted = handle.grant().map_or(0, |grant| grant.granted);
+        let revision = self.replica().revision().max(granted);
+
+        let subscriptions = self.table().subscriptions();
+        subscriptions.note_explicit_end(handle.serial(), topics, revision);
     }
 
     fn covered_topics(&self, handle: &Handle) -> Vec<Arc<str>> {

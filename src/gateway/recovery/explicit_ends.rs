@@ -5,19 +5,19 @@
 //! joins again if it resumes.
 //!
 //! The directory can't tell a detached client from a connected one. So an explicit end travels to
-//! the gateway as a query, and needs no entry in the log. A report can wait behind others, so it
-//! has the age of each end, and spares the clients that have connected since.
+//! the gateway as a query, and needs no entry in the log. A report can arrive late, so each end
+//! has a revision, and spares the clients that the directory has granted since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::Backend;
+use switchboard_directory::Revision;
 use switchboard_directory::scope::{self, Membership};
-use switchboard_runtime::clock::millis;
 use switchboard_wire::detached::ExplicitEnd;
 use switchboard_wire::peer::Who;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::detached::ClientLocation;
@@ -38,15 +38,17 @@ impl ConnectionTable {
             let is_of_device =
                 end.devices.is_empty() || end.devices.contains(&handle.client.device);
             let is_spared = end.except.iter().any(|id| self.names(*id, client.serial));
-            if !is_of_device || is_spared {
+            let is_later = handle
+                .grant()
+                .is_some_and(|grant| grant.granted > end.revision);
+            if !is_of_device || is_spared || is_later {
                 continue;
             }
 
             if end.topics.is_empty() {
                 self.forfeit_memberships(client.serial);
             } else {
-                let topics: Vec<_> = end.topics_within(handle.connected_ms()).cloned().collect();
-                self.subscriptions().forfeit(client.serial, &topics);
+                self.subscriptions().forfeit(client.serial, &end.topics);
             }
         }
     }
@@ -61,7 +63,7 @@ pub(crate) async fn report(
     let endless = async {
         loop {
             table.subscriptions().ended_explicitly.notified().await;
-            let ends = by_user(&table.subscriptions().take_explicit_ends());
+            let ends = by_user_and_revision(&table.subscriptions().take_explicit_ends());
 
             // The replica may not show yet that a client of this gateway has detached.
             for end in &ends {
@@ -74,19 +76,19 @@ pub(crate) async fn report(
     stop.run_until_cancelled(endless).await;
 }
 
-fn by_user(memberships: &[(Arc<str>, Instant)]) -> Vec<ExplicitEnd> {
-    let mut ends: BTreeMap<Arc<str>, ExplicitEnd> = BTreeMap::new();
-    for (name, ended) in memberships {
+fn by_user_and_revision(memberships: &[(Arc<str>, Revision)]) -> Vec<ExplicitEnd> {
+    let mut ends: BTreeMap<(Arc<str>, Revision), ExplicitEnd> = BTreeMap::new();
+    for (name, revision) in memberships {
         let Some(member) = Membership::of(name) else {
             continue;
         };
         let topic = member.stored_topic();
         let user = scope::stored(scope::app_of(&topic), member.user);
 
-        let of_user = |user: &Arc<str>| ExplicitEnd::of(Who::User(Arc::clone(user)));
-        let end = ends.entry(user).or_insert_with_key(of_user);
+        let end = ends
+            .entry((Arc::clone(&user), *revision))
+            .or_insert_with(|| ExplicitEnd::of(Who::User(user), *revision));
         end.topics.push(topic);
-        end.ages_ms.push(millis(ended.elapsed()));
     }
     ends.into_values().collect()
 }

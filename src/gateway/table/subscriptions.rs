@@ -14,11 +14,10 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use imbl::OrdSet;
-use switchboard_directory::Serial;
+use switchboard_directory::{Revision, Serial};
 use switchboard_push::view::Waiters;
 use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 pub(crate) use memberships::is_rule_membership;
 
@@ -52,8 +51,8 @@ struct State {
     /// Subscriptions of detached clients that have given their memberships up for good.
     forfeited: HashSet<(Serial, Arc<str>), Hashing>,
     /// Memberships that clients have ended on purpose since the last call of `take_explicit_ends`,
-    /// each with the time of its latest end.
-    explicit_ends: HashMap<Arc<str>, Instant, Hashing>,
+    /// each with the revision of its latest end.
+    explicit_ends: HashMap<Arc<str>, Revision, Hashing>,
     /// Number of subscriptions of all connections.
     count: usize,
     /// Latest version of any topic. All topics share this counter, so no version comes back.

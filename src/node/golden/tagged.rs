@@ -421,7 +421,7 @@ fn explicit_ends_keep_their_form() {
         devices: vec!["ios".into()],
         except: vec![ID],
         topics: vec!["room".into()],
-        ages_ms: vec![70],
+        revision: 70,
     };
     let ask = GatewayAsk::Detached(DetachedAsk::Ended(vec![end]));
     check_frames("explicit-ends-16.hex", &[QueryRequest::new(16, 1, ask)]);

@@ -13,11 +13,12 @@ use crate::harness::{Cluster, Socket, let_pass};
 
 const PAGE_HIDDEN: u16 = 4210;
 const SECRET: &str = "a secret of the tests that is long enough";
+const LONG_WINDOW: [&str; 2] = ["--resume-window", "60s"];
 
 /// Starts two gateways with a long resume window, and a rule without a grace.
 async fn start(flags: &[&str]) -> (Cluster, MemberWatch) {
     let mut cluster = Cluster::start(1, 0).await;
-    let flags = [&["--resume-window", "60s"], flags].concat();
+    let flags = [&LONG_WINDOW, flags].concat();
     for gateway in ["gw-1", "gw-2"] {
         cluster.start_gateway_with(gateway, &flags).await;
     }
@@ -122,7 +123,19 @@ async fn a_later_socket_that_leaves_on_purpose_takes_a_detached_one_along() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_end_that_is_reported_late_spares_a_later_socket() {
-    let (cluster, mut watch) = start(&[]).await;
+    expect_late_end_to_spare_a_socket_at("gw-2").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_end_that_arrives_late_spares_a_later_socket() {
+    expect_late_end_to_spare_a_socket_at("gw-3").await;
+}
+
+/// Alice leaves `gw-2` on purpose. Before the report arrives, her next socket breaks at `gateway`.
+async fn expect_late_end_to_spare_a_socket_at(gateway: &str) {
+    let (mut cluster, mut watch) = start(&[]).await;
+    cluster.start_gateway_with("gw-3", &LONG_WINDOW).await;
+    cluster.wait_ready().await;
     let api = &cluster.node(1).api();
     let mut second_room = MemberWatch::open(&cluster.http, api, "&topic=room:2").await;
 
@@ -131,7 +144,7 @@ async fn an_end_that_is_reported_late_spares_a_later_socket() {
     until_offline_user(&cluster, "bob").await;
     let bob = cluster.connect("gw-2", "bob&topics=room:3").await;
     let alice = cluster.connect("gw-2", "alice&topics=room:1").await;
-    let carol = cluster.connect("gw-2", "carol&topics=room:2").await;
+    let carol = cluster.connect(gateway, "carol&topics=room:2").await;
     watch.expect(&ARRIVAL).await;
     drop(carol);
     until_offline_user(&cluster, "carol").await;
@@ -141,21 +154,25 @@ async fn an_end_that_is_reported_late_spares_a_later_socket() {
 
     alice.close().await;
     watch.expect(&DEPARTURE).await;
-    let alice = cluster.connect("gw-2", "alice&topics=room:1").await;
+    let alice = cluster.connect(gateway, "alice&topics=room:1").await;
     watch.expect(&ARRIVAL).await;
     detach(&cluster, alice).await;
+
+    cluster.gateway(gateway).freeze();
+    cluster.gateway("gw-1").thaw();
+    let_pass(Duration::from_millis(300), "the report is on its way").await;
+    cluster.gateway(gateway).thaw();
 
     // Carol's end is reported with that of Alice, or after it.
     let carol = cluster.connect("gw-2", "carol&topics=room:2").await;
     carol.close().await;
-    cluster.gateway("gw-1").thaw();
     let of_carol = [
         "topic.occupied room:2",
         "member.joined room:2 carol",
         "member.left room:2 carol",
     ];
     second_room.expect(&of_carol).await;
-    expect_no_event(&cluster, "gw-2", &mut watch).await;
+    expect_no_event(&cluster, gateway, &mut watch).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -98,11 +98,6 @@ impl Handle {
         )
     }
 
-    /// Time since the client connected, rounded up.
-    pub(crate) fn connected_ms(&self) -> u64 {
-        self.context.now_ms().saturating_sub(self.opened_ms.get()) + 1
-    }
-
     /// Whether new requests of the client may reach no gateway, because the lease has lapsed during
     /// this connection, and lately. Without a majority of the nodes no gateway is ready.
     fn may_be_shut_out(&self, now_ms: u64) -> bool {

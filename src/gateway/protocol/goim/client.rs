@@ -338,10 +338,7 @@ impl GoimClient<'_> {
         if let Some(left) = std::mem::replace(&mut self.room, room)
             && *left != *CLIENTS_TOPIC
         {
-            peers
-                .table
-                .subscriptions()
-                .unsubscribe_explicitly(handle.serial(), &[left]);
+            self.goim.driver.unsubscribe_explicitly(handle, &[left]);
         }
         Ok(is_done)
     }

@@ -53,10 +53,7 @@ pub(crate) async fn take(
     };
 
     if !begins {
-        context
-            .table
-            .subscriptions()
-            .unsubscribe_explicitly(handle.serial(), &topics);
+        native.driver.unsubscribe_explicitly(handle, &topics);
         handle.decide(&topics, None);
         handle.close_streams(&topics);
         handle.end_presence(&topics);

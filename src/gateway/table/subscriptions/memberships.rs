@@ -7,10 +7,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use switchboard_directory::Serial;
 use switchboard_directory::scope::Membership;
+use switchboard_directory::{Revision, Serial};
 use switchboard_runtime::random::Hashing;
-use tokio::time::Instant;
 
 use super::{State, Subscriptions};
 
@@ -104,27 +103,28 @@ impl Subscriptions {
         self.notify_left(&[], emptied);
     }
 
-    /// Ends subscriptions at the request of their client.
-    pub(crate) fn unsubscribe_explicitly(&self, serial: Serial, topics: &[Arc<str>]) {
-        self.note_explicit_end(serial, topics);
-        self.unsubscribe(serial, topics);
-    }
-
     /// Records that a client is about to leave these topics on purpose.
-    pub(crate) fn note_explicit_end(&self, serial: Serial, topics: &[Arc<str>]) {
+    pub(crate) fn note_explicit_end(
+        &self,
+        serial: Serial,
+        topics: &[Arc<str>],
+        revision: Revision,
+    ) {
         let state = &mut *self.state();
         for topic in topics {
             if let Some(membership) = state.membership_of.get(&(serial, Arc::clone(topic))) {
-                state
+                let latest = state
                     .explicit_ends
-                    .insert(Arc::clone(membership), Instant::now());
+                    .entry(Arc::clone(membership))
+                    .or_default();
+                *latest = revision.max(*latest);
                 self.ended_explicitly.notify_one();
             }
         }
     }
 
-    /// Takes the memberships that clients have ended on purpose, with the times of these ends.
-    pub(crate) fn take_explicit_ends(&self) -> Vec<(Arc<str>, Instant)> {
+    /// Takes the memberships that clients have ended on purpose, with the revisions of the ends.
+    pub(crate) fn take_explicit_ends(&self) -> Vec<(Arc<str>, Revision)> {
         self.state().explicit_ends.drain().collect()
     }
 }

@@ -317,13 +317,13 @@ impl Client<'_> {
         };
 
         let serial = connection.handle.serial();
-        let table = self.pusher.driver.table();
-        let subscriptions = table.subscriptions();
+        let driver = &self.pusher.driver;
+        let table = driver.table();
         if let Some(membership) = membership {
             self.pusher.presence.leave(&topic, serial);
-            subscriptions.release(membership);
+            table.subscriptions().release(membership);
         }
-        subscriptions.unsubscribe_explicitly(serial, std::slice::from_ref(&topic));
+        driver.unsubscribe_explicitly(&connection.handle, std::slice::from_ref(&topic));
         table.forget_channel_user(serial, &topic);
 
         // Drops the queued changes of members, which a later subscription must not get.
