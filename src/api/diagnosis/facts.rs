@@ -15,6 +15,13 @@ use super::source::{ReadError, Source, read};
 /// a moment, and the report of a dead gateway is missing before its session ends.
 const SECOND_LOOK_AFTER: Duration = Duration::from_millis(700);
 
+/// Further reads while a report is missing. A leader shows a node as silent after three heartbeats,
+/// and the reads outlast these with `--heartbeat 400ms`.
+const REPEATS_MAX: usize = 2;
+
+/// Time from the first read after which further ones are given up. The command line waits 15 s.
+const REPEAT_WITHIN: Duration = Duration::from_secs(12);
+
 /// State of a member that does not answer.
 const SILENT: &str = "unknown";
 
@@ -40,7 +47,29 @@ pub(super) struct Facts {
 }
 
 impl Facts {
+    /// Reads the facts. A process that has just stopped or started seems to run and to send no
+    /// report. So it is blamed only if the report stays missing.
     pub(super) async fn read(source: &dyn Source) -> Self {
+        let deadline = Deadline::after(REPEAT_WITHIN);
+        let mut pause = Deadline::after(SECOND_LOOK_AFTER);
+        let mut facts = Self::read_once(source).await;
+
+        for _ in 0..REPEATS_MAX {
+            if !facts.lacks_reports() {
+                break;
+            }
+            pause.passed().await;
+            pause = Deadline::after(SECOND_LOOK_AFTER);
+
+            let Ok(newer) = deadline.limit(Self::read_once(source)).await else {
+                break;
+            };
+            facts = newer;
+        }
+        facts
+    }
+
+    async fn read_once(source: &dyn Source) -> Self {
         let second_look = Deadline::after(SECOND_LOOK_AFTER);
         let (mut cluster, processes, pushes, store, servers, webhooks) = tokio::join!(
             read::<Cluster>(source, "/v1/cluster"),
@@ -57,7 +86,7 @@ impl Facts {
         {
             second_look.passed().await;
             if let Ok(second) = read(source, "/v1/cluster").await {
-                *first = lasting(first, second);
+                *first = of_both_looks(first, second, &processes);
             }
         }
         let sessions = read(source, "/v1/gateways?all_apps=true&consistency=cached").await;
@@ -140,6 +169,15 @@ impl Facts {
         silence_ms(gateway).is_none() && process.is_some_and(|process| !process.answers())
     }
 
+    /// Whether a process seems to run, and its report of pushes or of servers is missing.
+    fn lacks_reports(&self) -> bool {
+        let of_pushes = self.pushes.iter().map(|it| &it.stats.unknown);
+        let of_servers = self.servers.iter().map(|it| &it.unknown);
+        of_pushes
+            .chain(of_servers)
+            .any(|missing| !self.unexplained(missing).is_empty())
+    }
+
     /// Those of these missing reports that no other finding explains.
     pub(super) fn unexplained<'n>(&self, missing: &'n [String]) -> Vec<&'n str> {
         let should_report = |name: &&str| match name.split_once(' ') {
@@ -174,6 +212,25 @@ fn has_fault(cluster: &Cluster, processes: &ProcessList) -> bool {
     cluster.leader.is_none()
         || cluster.members.iter().any(is_silent)
         || processes.processes.iter().any(|process| !process.answers())
+}
+
+/// Cluster by two looks. For a node that has not answered the request for its report, one silence
+/// is enough.
+fn of_both_looks(first: &Cluster, second: Cluster, processes: &ProcessList) -> Cluster {
+    let members = first.members.iter().chain(&second.members);
+    let down: Vec<u64> = members
+        .filter(|member| is_silent(member))
+        .map(|member| member.id)
+        .filter(|id| processes.node(*id).is_some_and(|it| !it.answers()))
+        .collect();
+
+    let mut cluster = lasting(first, second);
+    for member in &mut cluster.members {
+        if down.contains(&member.id) {
+            member.state = SILENT.into();
+        }
+    }
+    cluster
 }
 
 /// Second look without the faults that the first one did not have, unless the leader is the same.

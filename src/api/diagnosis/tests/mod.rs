@@ -1,5 +1,7 @@
 //! Findings and headlines for given states of a cluster.
 
+mod restarts;
+
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use switchboard_wire::bodies::{Cluster, Gateway, Member, PushResults, Server, ServerList};
