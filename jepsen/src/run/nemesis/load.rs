@@ -10,7 +10,7 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use switchboard_test_kit::pause;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{Fault, FaultError, Need, Start, choice};
 use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
@@ -31,6 +31,10 @@ const SNAPSHOT: &str = "/v1/cluster/snapshot";
 
 /// More entries than a node with a short log keeps behind its snapshot.
 const MISSED_ENTRIES: usize = 80;
+
+/// Time for a leader to purge the entries that a dead follower lacks. It keeps them until its next
+/// append fails, a few hundred milliseconds later. No route shows the purge.
+const PURGE_WITHIN: Duration = Duration::from_secs(1);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
@@ -109,6 +113,7 @@ async fn from_leader(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, Faul
         require(cluster, Method::DELETE, &leader, UNUSED_BAN).await?;
     }
     require(cluster, Method::POST, &leader, SNAPSHOT).await?;
+    sleep(PURGE_WITHIN).await;
 
     // The first matching rule applies, so the follower's own snapshot loads at once.
     let own = snapshot_files(cluster, &follower)?;
