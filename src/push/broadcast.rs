@@ -127,13 +127,9 @@ impl<V: View, L: Local> Router<V, L> {
         let after = self.resolve_gateways(requests).await;
 
         if confirmed.is_ok() {
-            let live = self
-                .view
-                .sessions()
-                .value
-                .into_iter()
-                .map(|live| live.epoch)
-                .collect();
+            let AtRevision { value, revision } = self.view.sessions();
+            let value = value.into_iter().map(|live| live.epoch).collect();
+            let live = AtRevision { value, revision };
             let mut again = Vec::new();
             for ((progress, first), now) in progress.iter_mut().zip(firsts).zip(&after) {
                 let gateways = progress.retries(first.revision, &now.value, &live);
@@ -516,8 +512,8 @@ impl Progress {
     }
 
     /// Returns the gateways for the retry: those that were not reached, and those that were unknown
-    /// at first. Forgets unreached gateways whose session has ended, because their subscribers are
-    /// gone.
+    /// at first. Forgets unreached gateways whose session has ended, unless their clients may have
+    /// resumed at a gateway that has the message already: those clients have missed it.
     ///
     /// Clients may have moved between gateways since the first attempt, and must not get the
     /// message twice. So new gateways get the message with the revision of that attempt, and an
@@ -526,7 +522,7 @@ impl Progress {
         &mut self,
         first: Revision,
         now: &[Gateway],
-        live: &BTreeSet<Epoch>,
+        live: &AtRevision<BTreeSet<Epoch>>,
     ) -> Vec<Gateway> {
         if self.is_settled() {
             return Vec::new();
@@ -563,16 +559,27 @@ impl Progress {
         };
 
         let current: BTreeSet<Epoch> = now.iter().map(|gateway| gateway.epoch).collect();
-        let without_subscribers = missed
-            .iter()
-            .map(|(gateway, _)| gateway)
-            .filter(|gateway| !current.contains(&gateway.epoch) && live.contains(&gateway.epoch));
+        let without_subscribers = missed.iter().map(|(gateway, _)| gateway).filter(|gateway| {
+            !current.contains(&gateway.epoch) && live.value.contains(&gateway.epoch)
+        });
 
-        now.iter()
+        let retries: Vec<_> = now
+            .iter()
             .filter(|gateway| !asked.contains(&process(gateway)))
             .chain(without_subscribers)
             .map(again)
-            .collect()
+            .collect();
+
+        // The end of a session takes one revision, and the move of a client another.
+        if !is_first && live.revision > first + 1 {
+            // Clients of a custom gateway do not resume.
+            let is_lost = |(gateway, _): &(Gateway, _)| {
+                gateway.session.addresses.peer.is_some()
+                    && !retries.iter().any(|next| process(next) == process(gateway))
+            };
+            self.results.extend(missed.into_iter().filter(is_lost));
+        }
+        retries
     }
 
     /// Reason why no connection has taken the message.

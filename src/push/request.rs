@@ -291,8 +291,7 @@ pub enum PushRefused {
     /// The result is unknown, because the necessary linearizable read failed.
     #[error("{0}")]
     Unavailable(#[from] FreshnessError),
-    /// The result is unknown: only unreachable gateways may have the recipients, and the leases of
-    /// these gateways are still valid.
+    /// The result is unknown: only unreachable gateways may have had the recipients.
     #[error("{} can't be reached, and no other gateway has a target", gateways.join(", "))]
     Unreached {
         /// Names of these gateways.

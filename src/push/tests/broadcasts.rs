@@ -169,6 +169,23 @@ async fn a_gateway_that_can_not_be_asked_is_named_and_never_offline() {
 }
 
 #[tokio::test]
+async fn a_gateway_that_has_ended_is_named_if_its_clients_may_have_moved_to_an_asked_one() {
+    let bench = Bench::new();
+    let ended = bench.view.open("ended", Some(&nowhere()));
+    bench.view.join(ended, "room");
+    bench.view.join(bench.here, "room");
+    bench.view.catch_up();
+
+    // The new gateway leaves the broadcasts of the old view to the old gateway.
+    bench.view.register(bench.here, 1, "a", "web");
+    bench.view.end(ended);
+
+    let gateways = vec!["ended".into()];
+    let pushed = bench.push(to_topic("m")).await;
+    assert_eq!(pushed, Err(PushRefused::Unreached { gateways }));
+}
+
+#[tokio::test]
 async fn a_process_that_has_another_session_by_now_is_not_asked_twice() {
     let bench = Bench::new();
     bench.view.join(bench.here, "room");
