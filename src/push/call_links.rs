@@ -138,15 +138,17 @@ impl CallLinks {
             return Obstacle::Stalled.into();
         };
         let mut sent = SentCall {
-            request: Some((link, pending.id())),
+            request: Some((Arc::clone(&link), pending.id())),
             cancellations: &self.cancellations,
         };
 
         let Ok(answer) = deadline.limit(pending.answer()).await else {
             return Interruption::Timeout.into();
         };
-        let Ok(GatewayAnswer::Called(outcome)) = answer.map(GatewayAnswer::from) else {
-            return Interruption::GatewayLost.into();
+        let outcome = match answer.map(GatewayAnswer::from) {
+            Ok(GatewayAnswer::Called(outcome)) => outcome,
+            Err(_) if link.farewell().is_some() => Obstacle::Unreachable.into(),
+            _ => return Interruption::GatewayLost.into(),
         };
 
         sent.request = None;

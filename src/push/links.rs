@@ -314,6 +314,10 @@ async fn results_of(
 
     let mut results = match link.last_answer(sent, deadline.left(), pass_on).await {
         Ok(answer) => answer.into_results(deliveries),
+        // After the deadline, the answer may have come before the stop notice and unseen.
+        Err(_) if link.farewell().is_some() && !deadline.has_passed() => {
+            Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
+        }
         Err(_) if to.stream.is_some() && !link.is_open() => {
             deliveries.iter().map(lost_with_carrier).collect()
         }

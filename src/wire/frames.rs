@@ -30,6 +30,10 @@ use super::watch::{
     WatchRequest,
 };
 
+/// Id of the last answer of a process that stops as planned. The process has answered all requests
+/// of the link that it has carried out. From the store since version 14, from gateways since 16.
+pub const STOP_NOTICE: u64 = 0;
+
 /// Implements [`Frame`] for types whose frames are their plain postcard form.
 macro_rules! plain_frames {
     ($($stream:literal: $($frame:ty),+;)+) => {$($(

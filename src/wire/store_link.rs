@@ -5,15 +5,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Stream;
 
+pub use crate::frames::STOP_NOTICE;
 use crate::store_backup::{Export, ExportPage, Import, ImportCounts};
 use crate::store_copy::{CopyRequest, CopyState};
 use crate::stored::{Append, Link, Page, Position, Read, StoreError, Usage};
 use crate::survey::{Survey, SurveyQuery};
 use crate::versions::{STORE_BACKUPS, STORE_MOVES, STORE_SHARES, STORE_USAGE};
-
-/// Id of the last frame of a node that stops as planned. The node has answered all requests that it
-/// has carried out. Since version 14.
-pub const STOP_NOTICE: u64 = 0;
 
 /// State of the store's file. A file that does not contain a reported state was rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -103,3 +103,6 @@ pub const EXPLICIT_ENDS: u8 = 16;
 
 /// First version in which a gateway reports its state, and the close codes of former connections.
 pub const PROCESS_REPORTS: u8 = 16;
+
+/// First version in which a gateway ends its links with a stop notice.
+pub const GATEWAY_STOP_NOTICES: u8 = 16;

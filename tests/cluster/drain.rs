@@ -2,6 +2,7 @@
 
 mod absent_clients;
 mod kept_alive;
+mod late_frames;
 mod queries;
 mod without_urls;
 

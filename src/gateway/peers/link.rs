@@ -21,10 +21,11 @@ use switchboard_runtime::own_wakes;
 use switchboard_wire::delivery::{Delivery, DeliveryBatch};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::lanes::Lanes;
 use super::routes::RouteClaim;
-use super::{WRITE_QUEUE, WRITE_STALL};
+use super::{WRITE_QUEUE, WRITE_STALL, stop_notice};
 use crate::delivery::{Deliveries, PendingBatch};
 
 /// Bytes for which a frame counts as one more among the open ones.
@@ -80,8 +81,9 @@ impl Arrivals<'_> {
     }
 }
 
-/// Serves the link of the process `from`. With `open_max` open frames the link is not read. Frames
-/// that were read are carried out even if the link ends, so that no broadcast stops halfway.
+/// Serves the link of the process `from`. With the maximum of open frames the link is not read.
+/// Frames that were read are carried out even if the link ends, so that no broadcast stops halfway.
+/// After `stop`, their answers and a stop notice end the link.
 pub(crate) async fn serve(
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
@@ -89,8 +91,9 @@ pub(crate) async fn serve(
     version: u8,
     deliveries: &Deliveries,
     claim: RouteClaim<'_>,
-    open_max: usize,
+    stop: &CancellationToken,
 ) -> io::Result<()> {
+    let open_max = deliveries.sockets.limits.deliveries_max;
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let early = &answers.downgrade();
     let finish = |batch, stage| finish(deliveries, from, version, batch, stage, early);
@@ -110,8 +113,15 @@ pub(crate) async fn serve(
         // Without `answers` the link has ended, and the writer closes it.
         let mut answers = Some(answers);
         let mut ended = Ok(());
-        while answers.is_some() || arrivals.open > 0 {
-            let has_room = answers.is_some() && arrivals.open < open_max;
+        let mut stopped = pin!(stop.cancelled());
+        let mut is_stopping = false;
+        loop {
+            let may_answer = answers.is_some() && !(is_stopping && finishing.is_empty());
+            if !may_answer && arrivals.open == 0 {
+                break;
+            }
+
+            let has_room = answers.is_some() && !is_stopping && arrivals.open < open_max;
             let read = async {
                 arrivals.bytes.yield_if_due().await;
                 reader.next::<LinkRequest>().await
@@ -133,6 +143,7 @@ pub(crate) async fn serve(
                         finishing.push(finish(batch, FrameStage::InOutboxes(pending)));
                     }
                 }
+                () = &mut stopped, if !is_stopping => is_stopping = true,
                 first = read, if has_room => {
                     let mut next = first.transpose();
                     if next.is_none() {
@@ -162,7 +173,13 @@ pub(crate) async fn serve(
                 arrivals.claim.release();
             }
         }
-        ended
+
+        match answers {
+            Some(answers) => {
+                stop_notice::send(version, &LinkAnswer::stop_notice(), answers, reader).await
+            }
+            None => ended,
+        }
     };
 
     let is_busy = || has_open.load(Ordering::Relaxed);

@@ -7,12 +7,14 @@ pub(super) mod link;
 pub(super) mod queries;
 pub(super) mod routes;
 pub(super) mod service_topics;
+mod stop_notice;
 pub(super) mod token_secrets;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_peer::links::{CallerLimit, CallerPermit, Identity, IncomingLink, greet};
 use switchboard_runtime::net::{Listener, Stream};
 use switchboard_wire::peer::Purpose;
@@ -34,7 +36,10 @@ const UNIDENTIFIED_PER_ADDRESS_MAX: u32 = 256;
 /// Longest time of one write. A longer one means that the other side does not read.
 const WRITE_STALL: Duration = Duration::from_secs(5);
 
-/// Accepts links until `stop`.
+/// Longest wait of a gateway that stops for its last answers to reach their callers.
+const LINKS_END_WITHIN: Duration = Duration::from_millis(500);
+
+/// Accepts links until `stop`, and then ends them in order.
 pub(super) async fn listen(
     listener: Listener,
     me: Arc<Identity>,
@@ -66,16 +71,21 @@ pub(super) async fn listen(
                 let context = Arc::clone(&context);
                 let deliveries = Arc::clone(&deliveries);
                 let routes = Arc::clone(&routes);
+                let stop = stop.child_token();
 
                 let link = async move {
-                    let served = serve(stream, permit, &me, &context, &deliveries, &routes).await;
-                    tracing::debug!(error = served.err().map(display), "a peer stream ended");
+                    let served = serve(stream, permit, &me, &context, &deliveries, &routes, &stop);
+                    let error = served.await.err();
+                    tracing::debug!(error = error.map(display), "a peer stream ended");
                 };
                 links.spawn(link.instrument(tracing::debug_span!("link", %from)));
             }
         }
     }
 
+    drop(listener);
+    let ended = async { while links.join_next().await.is_some() {} };
+    let _ = Deadline::after(LINKS_END_WITHIN).limit(ended).await;
     links.shutdown().await;
 }
 
@@ -86,15 +96,17 @@ async fn serve(
     context: &PeerContext,
     deliveries: &Deliveries,
     routes: &Routes,
+    stop: &CancellationToken,
 ) -> io::Result<()> {
-    let limits = &context.settings.peers;
     let refused = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidInput, why));
 
     // A sender opens its next link only after it has given this one up.
     let claim = routes.claim();
-    let greeted = greet(stream, me, None)
-        .await
-        .inspect_err(|error| context.connection_context.metrics.peer_refused(error))?;
+    let Some(greeted) = stop.run_until_cancelled(greet(stream, me, None)).await else {
+        return Ok(());
+    };
+    let greeted =
+        greeted.inspect_err(|error| context.connection_context.metrics.peer_refused(error))?;
     drop(permit);
     if let IncomingLink::Peer { hello, version, .. } = &greeted {
         let purpose = &hello.purpose;
@@ -124,13 +136,11 @@ async fn serve(
                     version,
                     deliveries,
                     claim,
-                    limits.deliveries_max,
+                    stop,
                 )
                 .await
             }
-            Purpose::Ask => {
-                queries::serve(reader, writer, version, context, limits.questions_max).await
-            }
+            Purpose::Ask => queries::serve(reader, writer, version, context, stop).await,
             // The caller only wanted the answer to its hello.
             Purpose::Identify => Ok(()),
             Purpose::Control | Purpose::Leases | Purpose::Watch(_) | Purpose::Relay { .. } => {

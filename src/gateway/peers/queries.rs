@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +19,10 @@ use switchboard_wire::call::Obstacle;
 use switchboard_wire::frames::{QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::context::PeerContext;
-use super::{WRITE_QUEUE, WRITE_STALL, service_topics};
+use super::{WRITE_QUEUE, WRITE_STALL, service_topics, stop_notice};
 use crate::delivery::calls;
 use crate::presence::subscribers;
 use crate::recovery::resume;
@@ -39,15 +41,17 @@ pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 /// the link has to be read for their cancellations.
 const CALLS_MAX: usize = 100_000;
 
-/// Answers the queries of a link, in any order. With `open_max` open ones beside calls and waits,
-/// the link is not read. The end of the link cancels its calls.
+/// Answers the queries of a link, in any order. With the maximum of open ones beside calls and
+/// waits, the link is not read. The end of the link cancels its calls. After `stop`, the remaining
+/// answers and a stop notice end the link.
 pub(crate) async fn serve(
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
     version: u8,
     context: &PeerContext,
-    open_max: usize,
+    stop: &CancellationToken,
 ) -> io::Result<()> {
+    let open_max = context.settings.peers.questions_max;
     let finish = async |id: u64, ask| (id, answer(context, ask).await);
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
 
@@ -55,10 +59,17 @@ pub(crate) async fn serve(
         let mut open = FuturesUnordered::new();
         let mut open_calls = FuturesUnordered::new();
         let mut cancellations = HashMap::<u64, AbortHandle, Hashing>::default();
+        let mut stopped = pin!(stop.cancelled());
+        let mut is_stopping = false;
 
         loop {
+            let has_room = !is_stopping && open.len() < open_max;
             let (id, answer) = tokio::select! {
-                asked = reader.next::<QueryRequest>(), if open.len() < open_max => {
+                () = &mut stopped, if !is_stopping => {
+                    is_stopping = true;
+                    continue;
+                }
+                asked = reader.next::<QueryRequest>(), if has_room => {
                     let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else {
                         return Ok(());
                     };
@@ -69,7 +80,7 @@ pub(crate) async fn serve(
                             (id, GatewayAnswer::Called(Obstacle::Busy.into()))
                         }
                         ask if is_lasting(&ask) => {
-                            let (outcome, cancellation) = abortable(carry_out(context, ask));
+                            let (outcome, cancellation) = abortable(carry_out(context, ask, stop));
                             cancellations.insert(id, cancellation);
                             // A cancelled call is answered, too.
                             open_calls.push(outcome.map(move |answer| {
@@ -94,6 +105,7 @@ pub(crate) async fn serve(
                     cancellations.remove(&id);
                     (id, answer)
                 }
+                else => break,
             };
 
             let frame = framed::encode(&QueryAnswer::new(version, id, answer));
@@ -101,6 +113,8 @@ pub(crate) async fn serve(
                 return Ok(());
             }
         }
+
+        stop_notice::send(version, &QueryAnswer::stop_notice(), answers, reader).await
     };
 
     tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL))?;
@@ -115,9 +129,15 @@ fn is_lasting(ask: &GatewayAsk) -> bool {
     }
 }
 
-async fn carry_out(context: &PeerContext, ask: GatewayAsk) -> GatewayAnswer {
+/// Answers a call or a wait. A call ends with its client, but a wait would outlast `stop`.
+async fn carry_out(
+    context: &PeerContext,
+    ask: GatewayAsk,
+    stop: &CancellationToken,
+) -> GatewayAnswer {
     let GatewayAsk::Call(call) = ask else {
-        return Box::pin(answer(context, ask)).await;
+        let waited = Box::pin(stop.run_until_cancelled(answer(context, ask))).await;
+        return waited.unwrap_or(GatewayAnswer::Noted);
     };
 
     GatewayAnswer::Called(match call.attachment {

@@ -178,6 +178,12 @@ fn early_results_keep_their_form() {
 }
 
 #[test]
+fn the_stop_notices_of_gateways_keep_their_form() {
+    check_frame("link-stop-notice-16.hex", &LinkAnswer::stop_notice());
+    check_frame("query-stop-notice-16.hex", &QueryAnswer::stop_notice());
+}
+
+#[test]
 fn published_messages_and_subscribers_keep_their_form() {
     let message = Arc::new(Message {
         sender_connection: Some(ID),

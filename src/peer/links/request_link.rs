@@ -18,11 +18,11 @@ use tokio::time::Instant;
 
 use super::{OutgoingLink, Routes};
 use switchboard_wire::frames::{
-    DeliverFrame, LinkAnswer, LinkRequest, QueryAnswer, QueryRequest, Reply,
+    DeliverFrame, LinkAnswer, LinkRequest, QueryAnswer, QueryRequest, Reply, STOP_NOTICE,
 };
 use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
-use switchboard_wire::store_link::{STOP_NOTICE, StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{StoreRequest, StoreResponse};
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled link.
 const QUEUE: usize = 256;
@@ -71,6 +71,10 @@ impl TaggedAnswer for LinkAnswer {
     fn is_interim(&self) -> bool {
         self.early_results().is_some()
     }
+
+    fn is_farewell(&self) -> bool {
+        self.id() == STOP_NOTICE
+    }
 }
 
 impl TaggedAnswer for QueryAnswer {
@@ -78,6 +82,10 @@ impl TaggedAnswer for QueryAnswer {
 
     fn id(&self) -> u64 {
         self.id()
+    }
+
+    fn is_farewell(&self) -> bool {
+        self.id() == STOP_NOTICE
     }
 }
 

@@ -15,6 +15,7 @@ use crate::delivery::{
     DeliveryFailure, DeliveryResult, DetachedRecipients, EarlyResults, Message, PusherOrigin,
     Receipt, Recipients,
 };
+use crate::frames::STOP_NOTICE;
 use crate::peer::FRAME_BYTES_MAX;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
 use crate::tagged;
@@ -222,6 +223,14 @@ impl LinkAnswer {
             id,
             results,
             early: None,
+        })
+    }
+
+    /// Creates the last frame of a gateway that stops.
+    pub fn stop_notice() -> Self {
+        Self::Tagged(BatchResults {
+            id: STOP_NOTICE,
+            ..BatchResults::default()
         })
     }
 

@@ -11,6 +11,7 @@ use super::forms;
 use super::links::in_both_forms;
 use crate::ask::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse};
 use crate::delivery::CachedEvent;
+use crate::frames::STOP_NOTICE;
 use crate::recovery::{ClientState, Missed, ResumeOffer, TopicDecisions};
 use crate::tagged;
 use crate::versions::{CLIENT_STATES, TAGGED_FRAMES};
@@ -76,6 +77,14 @@ impl QueryAnswer {
         } else {
             Self::Positional(response)
         }
+    }
+
+    /// Creates the last frame of a gateway that stops.
+    pub fn stop_notice() -> Self {
+        Self::Tagged(GatewayResponse {
+            id: STOP_NOTICE,
+            answer: GatewayAnswer::Noted,
+        })
     }
 
     /// Number of the request.

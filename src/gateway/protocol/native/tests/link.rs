@@ -3,9 +3,10 @@
 use switchboard_directory::ConnectionId;
 use switchboard_runtime::net::framed::{FrameReader, encode};
 use switchboard_runtime::net::{self, ReadHalf, WriteHalf};
-use switchboard_wire::frames::{LinkAnswer, LinkRequest};
+use switchboard_wire::frames::{LinkAnswer, LinkRequest, STOP_NOTICE};
 use switchboard_wire::peer::{Ack, FRAME_BYTES_MAX};
 use tokio::io::AsyncWriteExt;
+use tokio_util::sync::CancellationToken;
 
 use super::deliver::delivery;
 use super::*;
@@ -19,6 +20,8 @@ struct Sender {
     version: u8,
     reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
+    /// Signal that the gateway stops.
+    stop: CancellationToken,
 }
 
 impl Sender {
@@ -48,6 +51,7 @@ async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
         .into_split();
     let (from, to) = listener.accept().await.0.into_split();
     let routes = Routes::default();
+    let stop = CancellationToken::new();
     let served = link::serve(
         FrameReader::new(from, FRAME_BYTES_MAX),
         to,
@@ -55,12 +59,13 @@ async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
         version,
         &bench.deliveries,
         routes.claim(),
-        1024,
+        &stop,
     );
     let talked = talk(Sender {
         version,
         reader: FrameReader::new(reader, FRAME_BYTES_MAX),
         writer,
+        stop: stop.clone(),
     });
     tokio::select! {
         biased;
@@ -209,6 +214,29 @@ async fn many_frames_at_once_do_not_make_a_client_slow_that_reads() {
 }
 
 #[tokio::test]
+async fn a_gateway_that_stops_answers_its_open_frames_and_carries_out_no_later_one() {
+    let bench = Bench::start(|_| {}).await;
+    let (mut alice, serial) = bench.welcomed("alice").await;
+    let [open, late, next] = [("m-1", Ack::Client), ("m-2", Ack::None), ("m-3", Ack::None)]
+        .map(|(id, ack)| [delivery(&bench, id, "1", ack, serial)]);
+
+    over_link(&bench, 16, async |mut link| {
+        link.send(&[&open]).await;
+        assert_eq!(alice.expect("push").await["id"], "m-1");
+
+        link.stop.cancel();
+        link.send(&[&late]).await;
+        alice.say(r#"{"type":"ack","seq":1}"#).await;
+        assert_eq!(link.answered().await, 1);
+        assert_eq!(link.answered().await, STOP_NOTICE);
+    })
+    .await;
+
+    bench.deliveries.deliver(&next, || (), None).await;
+    assert_eq!(alice.expect("push").await["id"], "m-3");
+}
+
+#[tokio::test]
 async fn the_end_of_a_link_cuts_no_broadcast_short() {
     let bench = Bench::start(|_| {}).await;
     let mut crowd =
@@ -224,6 +252,7 @@ async fn the_end_of_a_link_cuts_no_broadcast_short() {
         version: 14,
         reader: FrameReader::new(reader, FRAME_BYTES_MAX),
         writer,
+        stop: CancellationToken::new(),
     };
     sender
         .send(&[&[to_topic("large", "m-1")], &[to_topic("large", "m-2")]])
@@ -236,7 +265,7 @@ async fn the_end_of_a_link_cuts_no_broadcast_short() {
         14,
         &bench.deliveries,
         Routes::default().claim(),
-        1024,
+        &CancellationToken::new(),
     )
     .await;
     for client in &mut crowd {
