@@ -1,10 +1,15 @@
 //! Rolling upgrades under load, straight from each release.
+//!
+//! The releases take turns. Five loaded clusters at once starve the followers of CPU time, and a
+//! node that lags by seconds rightly answers 503 for a client that has just moved.
+
+use std::path::Path;
 
 use switchboard_test_kit::arguments::CLIENT_PORT;
 use switchboard_test_kit::{Launch, RELEASES, released_program};
 
-use super::{for_each_release, wait_usable};
-use crate::harness::{Cluster, Load, PROGRAM, Process, in_time};
+use super::{Program, wait_usable};
+use crate::harness::{Cluster, Load, PROGRAM, Process, Socket, eventually, in_time};
 use crate::retention::take_snapshots;
 use crate::security::traffic::{PushFailure, Traffic};
 
@@ -15,10 +20,15 @@ const DRAIN: [(&str, &str); 3] = [
     ("DRAIN_GRACE", "20s"),
 ];
 
+/// Users who get pushes all the time.
+const RECEIVERS: [&str; 2] = ["alice", "bob"];
+
 /// Clients and services that go on while processes are replaced.
 pub struct Users {
     traffic: Vec<Traffic>,
     load: Load,
+    /// APIs that take the pushes.
+    nodes: Vec<String>,
 }
 
 impl Users {
@@ -40,13 +50,14 @@ impl Users {
             names.iter().map(String::as_str).collect::<Vec<_>>(),
             Vec::new(),
         );
-        for user in ["alice", "bob"] {
+        for user in RECEIVERS {
             traffic.push(Traffic::start(cluster, user, nodes.clone(), &names).await);
             names.rotate_right(1);
         }
         let users = Self {
             traffic,
             load: Load::start_with(&cluster.http, &nodes, 1),
+            nodes,
         };
         users.more().await;
         users
@@ -87,9 +98,55 @@ impl Users {
 
     async fn replace_gateways(&self, cluster: &mut Cluster, change: impl Fn(&mut Launch)) {
         for name in cluster.gateways.keys().cloned().collect::<Vec<_>>() {
-            replace(cluster.gateways.get_mut(&name).unwrap(), &change).await;
+            let mut gateway = self.end_gateway(cluster, &name).await;
+            change(gateway.launch());
+            gateway.restart().await;
+            cluster.gateways.insert(name, gateway);
+
             cluster.wait_ready().await;
             self.more().await;
+        }
+    }
+
+    /// Ends a gateway in order, and takes it out of the cluster.
+    ///
+    /// A released gateway sends no stop notice, so a push on its way there has an unknown result.
+    /// A further client keeps such a gateway running until no node sends it the pushes any more.
+    async fn end_gateway(&self, cluster: &mut Cluster, name: &str) -> Process {
+        let mut gateway = cluster.gateways.remove(name).unwrap();
+        if gateway.launch().program == Path::new(PROGRAM) {
+            gateway.terminate();
+        } else {
+            let mut last = Socket::open(&gateway, "/ws?user=last").await;
+            last.welcome().await;
+            gateway.terminate();
+            self.wait_for_moves(cluster, name).await;
+            self.more().await;
+
+            let token = last.greeting["resume"].as_str().unwrap();
+            let other = cluster.gateways.values().next().unwrap();
+            let path = format!("/ws?user=last&resume={token}&seq=0");
+            let mut next = Socket::open(other, &path).await;
+            next.welcome().await;
+            last.close().await;
+            next.close().await;
+        }
+
+        assert_eq!(gateway.ended().await, 0, "{}", gateway.log());
+        gateway
+    }
+
+    /// Waits until no node shows a receiver at this gateway.
+    async fn wait_for_moves(&self, cluster: &Cluster, gateway: &str) {
+        for api in &self.nodes {
+            for user in RECEIVERS {
+                eventually(&format!("{user} has left {gateway}"), async || {
+                    let found = cluster.http.get(api, &format!("/v1/users/{user}")).await;
+                    let all = found.body["connections"].as_array()?;
+                    all.iter().all(|it| it["gateway"] != gateway).then_some(())
+                })
+                .await;
+            }
         }
     }
 
@@ -97,11 +154,10 @@ impl Users {
     async fn merge(&self, cluster: &mut Cluster, id: u64) {
         let name = format!("gw-{id}");
         let api = cluster.node(id).api();
-        let gateway = cluster.gateways.remove(&name).unwrap();
-        for mut process in [gateway, cluster.nodes.remove(&id).unwrap()] {
-            process.terminate();
-            assert_eq!(process.ended().await, 0, "{}", process.log());
-        }
+        self.end_gateway(cluster, &name).await;
+        let mut node = cluster.nodes.remove(&id).unwrap();
+        node.terminate();
+        assert_eq!(node.ended().await, 0, "{}", node.log());
 
         let data = cluster.file(&format!("host-{id}"));
         std::fs::create_dir(&data).unwrap();
@@ -174,7 +230,8 @@ pub async fn replace(process: &mut Process, change: impl FnOnce(&mut Launch)) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_each_release_is_upgraded_under_load_and_nobody_notices() {
-    for_each_release(async |release| {
+    for release in Program::releases() {
+        println!("release {}", release.name);
         let mut cluster = release.found(3).await;
         let snapshots = "--snapshot-every=200";
         let users = Users::start(
@@ -194,13 +251,13 @@ async fn a_cluster_of_each_release_is_upgraded_under_load_and_nobody_notices() {
         }
         users.replace_gateways(&mut cluster, upgrade).await;
         users.finish(&cluster, 1).await;
-    })
-    .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_each_release_becomes_three_processes_host_by_host() {
-    for_each_release(async |release| {
+    for release in Program::releases() {
+        println!("release {}", release.name);
         let mut cluster = release.found(3).await;
         let users = Users::start(&mut cluster, [&[], &[], &[]], 3).await;
 
@@ -213,8 +270,7 @@ async fn a_cluster_of_each_release_becomes_three_processes_host_by_host() {
         users.merge(&mut cluster, 2).await;
         users.merge(&mut cluster, 3).await;
         users.finish(&cluster, 1).await;
-    })
-    .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
